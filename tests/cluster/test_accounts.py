@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.cluster.test_serve import site  # noqa: F401 (a fixture)
+from tests.support.cluster.loopback_site import site  # noqa: F401 (a fixture)
 from tests.support.http_client import client
 from tests.support.served import wait_until_in_sync
 from tests.support.waiting import eventually

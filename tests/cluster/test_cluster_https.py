@@ -13,7 +13,7 @@ from common.cluster.host_roster import OFFSETS, https_url, ports_of
 from scripts.client import Client
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
-from tests.cluster.test_serve import Loopback
+from tests.support.cluster.loopback_site import Loopback
 from tests.support.manual import blocks
 from tests.support.served import Foreground, status_of, wait_until_in_sync
 from tests.support.waiting import eventually

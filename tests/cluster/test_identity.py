@@ -9,7 +9,7 @@ import pytest
 from scripts.launcher.background_processes import ROOT
 from tests.chaos.faults.hosts import Hosts
 from tests.chaos.faults.stage import stopped
-from tests.cluster.test_host_runbooks import Site, blocks, commands
+from tests.support.cluster.runbook_site import Site, blocks, commands
 from tests.support.processes import run_command
 from tests.support.served import LONGEST_S, status_of, wait_until_in_sync
 from tests.support.versions import checkout_of

@@ -7,7 +7,7 @@ import pytest
 from common.cluster.host_roster import ports_of
 from scripts.client import Client, IncompleteWarning
 from scripts.light_cli import program as light_program
-from tests.cluster.test_serve import site  # noqa: F401 (a fixture)
+from tests.support.cluster.loopback_site import site  # noqa: F401 (a fixture)
 from tests.support.http_client import client
 from tests.support.served import status_of, wait_until_in_sync
 from tests.support.waiting import eventually

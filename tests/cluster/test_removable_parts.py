@@ -13,7 +13,7 @@ import pytest
 
 from facade.feature_wiring import ADAPTERS
 from scripts.launcher.background_processes import ROOT
-from tests.cluster.test_rollback import Host
+from tests.support.cluster.release_host import Host
 from tests.support.processes import LONGEST_RUN_S
 from tests.support.receiver import Receiver
 from tests.support.sentry import crash
@@ -24,7 +24,10 @@ PARTS = {
         *("facade/sentry", "tests/unit/facade/sentry", "tests/cluster/sentry"),
         *("tests/interface/sentry", "tests/interface/page/sentry"),
     ),
-    "loki": ("facade/loki", "tests/unit/facade/loki", "tests/cluster/loki", "tests/interface/loki"),
+    "loki": (
+        *("facade/loki", "tests/unit/facade/loki", "tests/cluster/loki", "tests/interface/loki"),
+        "tests/support/logql_questions.py",
+    ),
     "otlp": ("facade/otlp", "tests/unit/facade/otlp", "tests/interface/otel"),
     "elasticsearch": ("facade/elasticsearch", "tests/unit/facade/elasticsearch"),
     "mcp": (

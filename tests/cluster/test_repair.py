@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from common import ids
-from tests.cluster.test_serve import site  # noqa: F401 (a fixture)
+from tests.support.cluster.loopback_site import site  # noqa: F401 (a fixture)
 from tests.support.commands import objects, threefold
 from tests.support.disks import flip_bit
 from tests.support.served import LONGEST_S, status_of, wait_until_in_sync

@@ -6,13 +6,8 @@ data to `store` and `stored`.
 """
 
 import json
-import os
 import shutil
-import subprocess
-import sys
 from collections import Counter
-from contextlib import closing
-from sqlite3 import connect
 
 import pytest
 import urllib3
@@ -30,30 +25,17 @@ from scripts.installer.join_requests import Inviter
 from scripts.installer.migrations.alert_rule_updates import settings_of
 from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8
 from scripts.launcher.background_processes import ROOT
-from scripts.launcher.free_ports import free_addresses
 from scripts.machine.files_programs_systemd import SetupError
-from tests.support.commands import threefold
+from tests.support.cluster.release_host import Host
 from tests.support.history import WAIT_S, wait_until
 from tests.support.nodes.runs import divided_sets
 from tests.support.receiver import Receiver
-from tests.support.served import Foreground, wait_until_in_sync
 from tests.support.versions import PREVIOUS, RELEASES, checkout_of
 
 pytestmark = pytest.mark.needs("git")
 
 PACKED_ERASURES = 10_100  # a journal packs its erasures from 10,000 on
 KEPT = 1_500  # messages of each release; they make a large segment, with a run for each host
-CONFIG = """
-[storage]
-engine = "embedded"
-segment_records = 500
-[facade]
-deadline_s = 60
-[topics.audit]
-[notify.ops]
-kind = "webhook"
-url = "{url}"
-"""
 NEW_KINDS = {"new": "30d", "per_kind": True, "regressions": True, "skip_ignored": True}  # the same in both releases
 RULES = {
     "any": {"query": "event=paged", "cooldown": "0s", "severity": "critical", "labels": {"team": "db"}},
@@ -117,66 +99,6 @@ secret = store.add(Invitation("collector", now_s + 3600), now_s)
 store.bind(secret, "collector", machine)
 print(InvitationCode("collector", *inviter, secret).text())
 """
-
-
-class Host:
-    """`threefold serve` with keys and tokens, from any checkout, on one data folder."""
-
-    def __init__(self, folder, receiver):
-        self.folder, self.receiver, self.running = folder, receiver, None
-        self.address, self.data = free_addresses(1)[0], folder / "data"
-        (folder / "config.toml").write_text(CONFIG.format(url=receiver.url))
-        self._environ = {"THREEFOLD_CONFIG": str(folder / "config.toml"), "XDG_STATE_HOME": str(folder / "state")}
-        self._token = self.run("keys", "init", folder / "secrets").strip()
-
-    def start(self, checkout, label):
-        options = "--host", self.address, "--data", self.data, "--secrets", self.folder / "secrets"
-        command = [sys.executable, "-m", "scripts.cli", "serve", *options]
-        self.running = Foreground(command, self.folder / f"{label}.log", cwd=checkout, env=os.environ | self._environ)
-        self.running.wait_for("ready")
-        wait_until_in_sync(self.address, token=self._token)
-
-    def run(self, *arguments):
-        ended = threefold(*arguments, **self._environ)
-        assert 0 == ended.returncode, ended.stderr
-        return ended.stdout
-
-    def run_python(self, checkout, *arguments):
-        """Run Python with the code of a checkout, and return its output."""
-        command = [sys.executable, *arguments]
-        return subprocess.check_output(command, cwd=checkout, env=os.environ | self._environ, text=True)
-
-    def journal(self):
-        return closing(connect(next(self.data.glob("journal-*.sqlite"))))
-
-    def journal_lines_with(self, text):
-        """Count the rows of the journal that contain a text."""
-        with self.journal() as journal:
-            return sum(text in line for line in journal.iterdump())
-
-    def client(self):
-        return Client(f"http://{self.address}", self._token)
-
-    def request(self, method, path, document=None, *, token="", **query):
-        headers = {"Authorization": f"Bearer {token or self._token}"}
-        url = f"http://{self.address}{path}"
-        return urllib3.request(method, url, json=document, fields=query or None, headers=headers, timeout=WAIT_S)
-
-    def call(self, method, path, document=None, **query):
-        """The document of a request that must succeed."""
-        response = self.request(method, path, document, **query)
-        assert response.status < 300, response.data
-        return json.loads(response.data or "{}")
-
-    def notifications(self, rule):
-        """Those of a rule, without repeated ones."""
-        sent = (notification for request in self.receiver.requests[:] for notification in request.notifications)
-        return list(
-            {notification["id"]: notification for notification in sent if notification["rule"] == rule}.values()
-        )
-
-    def reported(self, rule):
-        return sum(notification["count"] for notification in self.notifications(rule))
 
 
 @pytest.fixture

@@ -13,7 +13,11 @@ import pytest
 
 from common import ids
 from nodes.storage.recovery.database_inspection import manifest_of
-from tests.cluster.test_host_runbooks import site, threefold, wheel  # noqa: F401 (fixtures)
+from tests.support.cluster.installed import (
+    threefold,  # noqa: F401 (fixtures)
+    wheel,  # noqa: F401 (fixtures)
+)
+from tests.support.cluster.runbook_site import site  # noqa: F401 (fixtures)
 from tests.support.disks import fill, small_disk
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.manual import blocks

@@ -9,11 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.test_host_runbooks import site, threefold, wheel  # noqa: F401 (fixtures)
-from tests.interface.shippers.test_collect import needs_journal, write_journal
+from tests.support.cluster.installed import (
+    threefold,  # noqa: F401 (fixtures)
+    wheel,  # noqa: F401 (fixtures)
+)
+from tests.support.cluster.runbook_site import site  # noqa: F401 (fixtures)
 from tests.support.manual import blocks
 from tests.support.receiver import Receiver
 from tests.support.served import LONGEST_S
+from tests.support.shippers.collector_runs import needs_journal, write_journal
 from tests.support.waiting import eventually
 
 PAGE = "docs/start/tutorial.md"

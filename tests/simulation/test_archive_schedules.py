@@ -5,15 +5,11 @@ import pytest
 from common.protocol.admin import Compact, Compacted
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Append, Appended, Erase, Erased, Page, Read
-from nodes.storage.archive.archiver import ArchiveLimits
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from tests.simulation import archive
-from tests.simulation.bucket import Outage
-from tests.simulation.cluster import NEVER, RARE_RETENTION_S, Node
-from tests.simulation.test_schedules import ALL, A, B, C, started
-from tests.simulation.test_storage_schedules import on_disks, post
-
-LIMITS = ArchiveLimits(local_bytes=0, interval_s=3_600.0, grace_s=1.0, settle_s=0.3)
+from tests.simulation.cluster import RARE_RETENTION_S, Node
+from tests.support.simulation.archive_steps import LIMITS, bucket_away, flush
+from tests.support.simulation.steps import ALL, A, B, C, on_disks, post, started
 
 
 def archived(*texts, limits=LIMITS):
@@ -22,17 +18,6 @@ def archived(*texts, limits=LIMITS):
     message_ids = [post(simulation, text, hours=1) for text in texts]
     flush(simulation)
     return simulation, message_ids
-
-
-def flush(simulation):
-    """Let the first node upload everything, and wait until all nodes have followed."""
-    assert isinstance(simulation.reply_of(A, Compact()), Compacted)
-    assert [] == archive.settle(simulation)
-
-
-def bucket_away(simulation, address=""):
-    """Let the bucket refuse all nodes, or one, until it is healed."""
-    simulation.store.outages.append(Outage(simulation.world.now_s, NEVER, address))
 
 
 def shown(simulation, address):

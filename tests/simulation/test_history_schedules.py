@@ -12,9 +12,8 @@ from nodes.topics.retention import DAY_MS, GB
 from tests.simulation import archive
 from tests.simulation.bucket import SimulatedBucket
 from tests.simulation.cluster import AUDIT, DEBUG, Node, Simulation
-from tests.simulation.test_archive_schedules import LIMITS, bucket_away, flush
-from tests.simulation.test_schedules import ALL, A, B, C
-from tests.simulation.test_storage_schedules import HOUR_MS
+from tests.support.simulation.archive_steps import LIMITS, bucket_away, flush
+from tests.support.simulation.steps import ALL, HOUR_MS, A, B, C
 
 ROWS = 60  # of a segment
 MINUTE_MS = 60_000

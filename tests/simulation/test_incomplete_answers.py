@@ -4,7 +4,7 @@ import pytest
 
 from common.protocol.requests_and_replies import Page, Read
 from tests.simulation.cluster import Node
-from tests.simulation.test_stale_founders import ALL, FOUND_S, MISSED, A, B, C, serve_alone, started, write
+from tests.support.simulation.stale_founders import ALL, FOUND_S, MISSED, A, B, C, serve_alone, started, write
 
 
 def missing_at(simulation, address):

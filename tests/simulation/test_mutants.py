@@ -43,7 +43,7 @@ from tests.simulation import test_stale_founders as stale_founders
 from tests.simulation import test_storage_schedules as storage_schedules
 from tests.simulation.cluster import SimulatedJournal, Simulation
 from tests.simulation.run import run_seed
-from tests.simulation.test_judged_schedules import flood, late_arrivals, problems_of, slow_member
+from tests.support.simulation.judged_schedules import flood, late_arrivals, problems_of, slow_member
 
 LONG_AGO_S = float("-inf")
 FIRST_LASTING_SEED = 59

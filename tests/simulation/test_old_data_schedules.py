@@ -1,6 +1,5 @@
 """Scripted schedules of imports and of slow reads, which must neither fail nor be repeated at another node."""
 
-import asyncio
 from dataclasses import replace
 
 import pytest
@@ -13,35 +12,8 @@ from nodes.handlers import resumable_requests
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import covers
 from tests.simulation.cluster import Node, Simulation
-from tests.simulation.test_schedules import A, B, C, started
-from tests.simulation.test_storage_schedules import asking, on_disks, post
-
-READ = Read(after="", limit=9, ticket=7)
-
-
-def slow_down(simulation, method, seconds, *, error=None):
-    """Delay a method of every journal; the returned list gets "began", "ended" and "cancelled" for each call."""
-    events = []
-
-    def delayed(work):
-        async def call(*arguments, **options):
-            events.append("began")
-            try:
-                await asyncio.sleep(seconds)
-            except asyncio.CancelledError:
-                events.append("cancelled")
-                raise
-            events.append("ended")
-            if error:
-                raise error
-            return await work(*arguments, **options)
-
-        return call
-
-    for node in simulation.nodes.values():
-        journal = node.disk.tables.journal
-        setattr(journal, method, delayed(getattr(journal, method)))
-    return events
+from tests.support.simulation.archive_steps import READ, slow_down
+from tests.support.simulation.steps import A, B, C, asking, on_disks, post, started
 
 
 def records(simulation):

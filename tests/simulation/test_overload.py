@@ -12,7 +12,7 @@ from common.rpc.server import answer_request
 from nodes.replication.core.idempotency_key_owners import group_by_owner
 from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation import overload
-from tests.simulation.test_schedules import A, B, C, started
+from tests.support.simulation.steps import A, B, C, started
 
 
 def key_owned_by(address):

@@ -9,7 +9,7 @@ from registry import in_sync_replicas
 from registry.in_sync_replicas import LEAD_RECORDS
 from tests.simulation import splits
 from tests.simulation.cluster import RARE_RETENTION_S
-from tests.simulation.test_schedules import started
+from tests.support.simulation.steps import started
 
 MEAN_STALL_S = 0.1
 SLICE_S = 0.01

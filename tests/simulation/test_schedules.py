@@ -12,29 +12,10 @@ from common.protocol.requests_and_replies import LEASE_S, WIRE, Append, Appended
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import Range
 from tests.chaos.checker import WriteOutcome
-from tests.simulation.cluster import NODES, RARE_RETENTION_S, RETENTION_S, Disk, Node, Simulation
+from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Simulation
 from tests.simulation.world import Process, both_ways
 from tests.support.nodes.replicas import new_journal
-
-ALL = A, B, C = NODES[:3]
-
-
-def started(seed=1, *, retention_s=RETENTION_S, **options):
-    """Three replicas in sync."""
-    simulation = Simulation(seed, **options)
-    simulation.retention_s = retention_s
-    simulation.start()
-    return simulation
-
-
-def start_and_wait_for(simulation, nodes, *, last):
-    """Start nodes, which must not serve without the node that acknowledged `last`; then start that one, too."""
-    for node in nodes:
-        node.start()
-    simulation.pass_time(DEFAULT.assemble_s - 2.0)
-    assert set() == simulation.listed()
-    last.start()
-    simulation.pass_time(6.0)
+from tests.support.simulation.steps import ALL, A, B, C, start_and_wait_for, started
 
 
 def disks_at_acknowledgement(simulation, *facades, key=""):

@@ -9,8 +9,7 @@ from nodes.replication.permission_to_write_segments import DECIDE_S
 from nodes.replication.segment_repair import BACKOFF
 from nodes.storage.db.metadata_tables import INHERITED
 from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Simulation
-from tests.simulation.test_schedules import ALL, A, B, C, started
-from tests.simulation.test_storage_schedules import on_disks, post
+from tests.support.simulation.steps import ALL, A, B, C, on_disks, post, started
 
 
 def states(simulation):

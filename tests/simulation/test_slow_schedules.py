@@ -9,9 +9,8 @@ from common.protocol.requests_and_replies import Code, Page
 from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.query.query_engine import Scanner
 from tests.simulation.cluster import POLICY, Node
-from tests.simulation.test_old_data_schedules import READ, slow_down
-from tests.simulation.test_schedules import A, B, C, started
-from tests.simulation.test_storage_schedules import on_disks
+from tests.support.simulation.archive_steps import READ, slow_down
+from tests.support.simulation.steps import A, B, C, on_disks, started
 
 LONG_S = 3 * POLICY.deadline_s
 

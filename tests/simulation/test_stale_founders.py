@@ -6,25 +6,11 @@ from common.alerts import rules as alert_rules
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Append, Appended
 from nodes.replication.core.state_machine import DEFAULT
-from tests.simulation.cluster import NODES, RARE_RETENTION_S, Disk, Node, Simulation
+from tests.simulation.cluster import Disk, Node
 from tests.simulation.world import both_ways
+from tests.support.simulation.stale_founders import ALL, FOUND_S, MISSED, A, B, C, serve_alone, started, write
 
-ALL = A, B, C = NODES[:3]
-FOUND_S = DEFAULT.assemble_s + 5.0  # within which a node serves without those that it waits for
 TAKE_OVER_S = DEFAULT.contest_s + 3.0
-MISSED = {f"missed {number}" for number in range(3)}
-
-
-def started(registries=1):
-    simulation = Simulation(1, registries=registries)
-    simulation.retention_s = RARE_RETENTION_S
-    simulation.start()
-    return simulation
-
-
-def write(simulation, texts):
-    for text in sorted(texts):
-        assert simulation.written(text, within_s=5.0)
 
 
 def isolate(simulation, address):
@@ -32,14 +18,6 @@ def isolate(simulation, address):
     others = {*ALL} - {address}
     simulation.network.cut(both_ways(address, *sorted(others)))
     assert simulation.until(lambda: others == simulation.listed(), 5.0)
-
-
-def serve_alone(simulation, *addresses):
-    """Kill all nodes, and let some of them found a set."""
-    simulation.each(Node.kill, *ALL)
-    simulation.each(Node.start, *addresses)
-    simulation.pass_time(FOUND_S)
-    assert {*addresses} == simulation.listed()
 
 
 def leave_unacknowledged(simulation, address, count):

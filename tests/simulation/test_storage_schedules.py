@@ -23,9 +23,8 @@ from common.query.protocol.summary_requests import Count
 from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation.cluster import Disk, Node, Simulation
 from tests.simulation.lifecycle import restore
-from tests.simulation.test_schedules import ALL, A, B, C, start_and_wait_for, started
+from tests.support.simulation.steps import ALL, HOUR_MS, A, B, C, asking, on_disks, post, start_and_wait_for, started
 
-HOUR_MS = 3_600_000
 ANY_ID = "018bcfe5-687b-7fff-bfff-ffffffffffff"
 READS = {
     "page": lambda _node, **session: Read(after="", limit=9, **session),
@@ -34,31 +33,6 @@ READS = {
     "tail": lambda node, **session: Tail(journal=node.disk.tables.journal.name, after=0, **session),
     "erase": lambda _node, **session: Erase(id=ANY_ID, **session),
 }
-
-
-def post(simulation, text, *, hours=0, key="", facade=0, arrived_h=0):
-    """Store a text that is dated some hours ago, and return its id."""
-    message = Message(simulation.new_id(hours * HOUR_MS), text, key=key)
-    request = Append(entries=(message,), arrived_ms=simulation.now_ms() - arrived_h * HOUR_MS)
-    reply = simulation.ask(request, Appended, facade=facade)
-    assert not reply.conflicts
-    return reply.stored_as[0] if key else message.id
-
-
-def on_disks(simulation):
-    """The texts on the disk of each node."""
-    return [sorted(node.disk.tables.texts) for node in simulation.nodes.values()]
-
-
-def asking(node, request):
-    """Hand a request to a node; the returned list gets the reply."""
-    replies = []
-
-    async def work():
-        replies.append(await node.service.handle(request))
-
-    node.process.run(lambda: node.process.create_task(work()))
-    return replies
 
 
 def wipe(simulation, *addresses):

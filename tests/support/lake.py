@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
+import pytest
 from msgspec.structs import replace
 from pyiceberg.catalog import load_catalog
 from pyiceberg.io.pyarrow import write_file
@@ -30,6 +31,7 @@ from nodes.storage.value_types import Range
 from registry.service_directory import Directory
 from scripts.command_line.admin import export
 from scripts.iceberg.export_command import export_table
+from scripts.iceberg.exporter import IcebergExporter
 from scripts.iceberg.table_schema import BY_DAY, SCHEMA
 from scripts.iceberg.table_writer import TableWriter
 from tests.support.commands import threefold
@@ -184,3 +186,18 @@ def follow(node, between_rounds, **options):
     client.scheduler.sleep = sleep
     with suppress(KeyboardInterrupt):
         export_table(client, "logs.shop", catalog=None, cluster=None, every_s=30.0, **options)
+
+
+@pytest.fixture
+def lake(tmp_path, monkeypatch):
+    with local_lake(tmp_path, monkeypatch) as lake:
+        yield lake
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    return Clock(monkeypatch)
+
+
+def export_beside(lake, node):
+    IcebergExporter(node.client(), lake.table(), None, print, int).catch_up()

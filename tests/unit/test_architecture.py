@@ -367,7 +367,8 @@ def test_the_examples_of_ingestion_name_none_of_its_modules():
     """So they can judge a rebuild of it. Only the tests in `mechanisms` may import or patch its modules."""
     folder = ROOT / "tests/unit/facade/ingest"
     examples = [path for path in folder.rglob("*.py") if path.parent.name != "mechanisms"]
-    helpers = [ROOT / "tests/support/tables.py", ROOT / "tests/support/bodies.py"]
+    shared = ("tables", "bodies", "facades/continuations", "facades/entry_doors", "facades/format_doors")
+    helpers = [ROOT / f"tests/support/{name}.py" for name in shared]
     internals = re.compile(r"facade\.ingest(?!\.api\b)|from facade import|\b(converted|pushed_messages)\(")
 
     assert examples

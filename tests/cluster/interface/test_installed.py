@@ -1,11 +1,8 @@
 """Tests of the wheel: `threefold` in a virtual environment of its own, called from another folder."""
 
 import json
-import os
 import subprocess
 import sys
-import sysconfig
-import venv
 import zipfile
 from pathlib import Path
 
@@ -15,9 +12,12 @@ import urllib3
 from common import VERSION
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
+from tests.support.cluster import installed
+from tests.support.cluster.installed import build, run
 from tests.support.collector import collecting
 
-LONGEST_S = 120
+threefold, wheel = installed.threefold, installed.wheel  # fixtures
+
 NEEDED = {  # beside modules
     "common/default.toml",
     "common/formats/lines/builtin/redis.toml",
@@ -27,51 +27,6 @@ NEEDED = {  # beside modules
     "scripts/launch.sh",
     f"threefold-{VERSION}.dist-info/entry_points.txt",
 }
-
-
-@pytest.fixture(scope="module")
-def wheel(tmp_path_factory):
-    """The wheel of this checkout; the build backend is in this environment, so nothing is downloaded."""
-    (folder := tmp_path_factory.getbasetemp() / "wheel").mkdir(exist_ok=True)  # shared by the modules that import this
-    return next(folder.glob("*.whl"), None) or build(ROOT, folder, "--wheel")
-
-
-def build(source, folder, *options):
-    """Build a wheel; without options, from a source distribution."""
-    uv = Path(sysconfig.get_path("scripts")) / "uv"
-    run(
-        [
-            str(uv),
-            "build",
-            "--quiet",
-            "--offline",
-            "--no-build-isolation",
-            "--python",
-            sys.executable,
-            *options,
-            "--out-dir",
-            str(folder),
-            str(source),
-        ],
-        folder,
-        {},
-    )
-    (built,) = folder.glob("*.whl")
-    return built
-
-
-@pytest.fixture(scope="module")
-def threefold(wheel, tmp_path_factory):
-    """The path of the console script in a new virtual environment, which has the libraries of this one."""
-    folder = tmp_path_factory.getbasetemp() / "installed"  # shared like the wheel
-    if (program := folder / "bin" / "threefold").exists():
-        return str(program)
-    venv.create(folder, symlinks=True)
-    pip = [sys.executable, "-m", "pip", "--python", str(folder), "install", "--quiet", "--no-deps", "--no-index"]
-    run([*pip, "--no-compile", str(wheel)], folder, {})
-    (packages,) = folder.glob("lib/python*/site-packages")
-    (packages / "libraries.pth").write_text(sysconfig.get_path("purelib"))
-    return str(program)
 
 
 @pytest.fixture
@@ -103,23 +58,6 @@ def running(threefold, environ, tmp_path):
         yield
     finally:
         run([threefold, "cluster", "down"], tmp_path, environ)
-
-
-def run(command, folder, environ, *, stdin=""):
-    """Run a command in a folder with some text as its input, and return its output; it must succeed."""
-    own = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
-    ended = subprocess.run(
-        command,
-        cwd=folder,
-        env=own | environ,
-        input=stdin,
-        capture_output=True,
-        text=True,
-        timeout=LONGEST_S,
-        check=False,
-    )
-    assert 0 == ended.returncode, f"{command}\n{ended.stdout}{ended.stderr}"
-    return ended.stdout
 
 
 def test_the_wheel_has_what_a_cluster_needs(wheel):

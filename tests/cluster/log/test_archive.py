@@ -27,14 +27,14 @@ from scripts.client import Client
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
 from tests.chaos.convergence import differing
-from tests.cluster.log.test_sealed import NODES
 from tests.support import seaweedfs
+from tests.support.cluster.stored_files import NODES
 from tests.support.clusters import compact_all, fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.commands import operate, url
 from tests.support.http_client import client
+from tests.support.storage.uploads import TwoNodes
 from tests.support.waiting import eventually
 from tests.unit.nodes.storage.archive.nodes import Node
-from tests.unit.nodes.storage.archive.test_topics import TwoNodes
 from tests.unit.nodes.storage.segments.journals import everything
 
 pytestmark = pytest.mark.needs(seaweedfs.PROGRAM)

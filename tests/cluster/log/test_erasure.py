@@ -1,7 +1,6 @@
 """Tests of erasing a message, on real clusters."""
 
 import secrets
-from contextlib import suppress
 
 import pytest
 
@@ -9,18 +8,10 @@ from common import ids
 from nodes.storage.recovery.backups.incremental_file_updates import back_up
 from nodes.storage.recovery.copying_journal_files import copy_to_journal
 from scripts.client import Client, RefusedError
+from tests.support.cluster.stored_files import files_with
 from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.commands import operate, run, url
 from tests.support.waiting import eventually
-
-
-def files_with(cluster, text):
-    """The journals and logs that have a text."""
-    found = []
-    for file in filter(lambda one: one.is_file(), cluster.folder.rglob("*")):
-        with suppress(FileNotFoundError):
-            found += [file.name] if text.encode() in file.read_bytes() else []
-    return found
 
 
 def test_nothing_brings_an_erased_message_back(own_cluster, tmp_path):

@@ -10,7 +10,7 @@ import pytest
 from common import ids
 from scripts.client import Client, RefusedError
 from scripts.launcher.background_processes import ROOT
-from tests.cluster.log.test_erasure import files_with
+from tests.support.cluster.stored_files import files_with
 from tests.support.clusters import compact_all, running_cluster
 from tests.support.commands import command, objects, run, url
 from tests.support.nodes.journals import sealed_texts

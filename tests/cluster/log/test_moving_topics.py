@@ -7,7 +7,7 @@ import time
 import pytest
 
 from nodes.storage.segments.catalog import topic_of
-from tests.cluster.log.test_sealed import NODES
+from tests.support.cluster.stored_files import NODES
 from tests.support.clusters import compact_all, quiet, running_cluster, wait_for_all_nodes
 from tests.support.commands import operate, run_as_operator
 from tests.support.http_client import client

@@ -11,14 +11,13 @@ from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.recovery.database_inspection import manifest_of
 from scripts.client import Client, RefusedError
 from tests.chaos.convergence import differing
+from tests.support.cluster.stored_files import NODES
 from tests.support.clusters import compact_all, fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.commands import operate, url
 from tests.support.http_client import client
 from tests.support.nodes.journals import is_whole, sealed_texts
 from tests.support.shipper import RECORDS
 from tests.support.waiting import eventually
-
-NODES = (1, 2, 3)
 
 
 @pytest.fixture(scope="module")

@@ -1,45 +1,22 @@
 """Events of Sentry's SDKs at real hosts: while hosts die, and among envelopes that are meant to exhaust memory."""
 
 import gzip
-import json
 import secrets
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from pathlib import Path
 
 import cramjam
 
-from common.security.tokens import digest_of
-from tests.cluster.test_serve import site  # noqa: F401 (a fixture)
-from tests.support.dsn import Dsn
-from tests.support.http_client import CLIENT_ERRORS, client
+from tests.support.cluster.loopback_site import site  # noqa: F401 (a fixture)
+from tests.support.cluster.sentry_hosts import GROWTH_MIB, HOSTS, MIB, add_dsn_at, peak_memory_mib, status_of_post
+from tests.support.http_client import client
 from tests.support.sentry import crash, envelope, event
 from tests.support.served import LONGEST_S, wait_until_in_sync
 from tests.support.servers import facade_on
 from tests.support.waiting import eventually
 
-HOSTS = (1, 2, 3)
-MIB = 2**20
 EVENTS_PER_PHASE = 40
-GROWTH_MIB = 150  # limit on what the costly envelopes may add to the peak memory of a facade
-
-
-def add_dsn_at(address, service):
-    key = secrets.token_hex(16)
-    body = json.dumps({"service": service, "sha256": digest_of(key), "rate": 100_000}).encode()
-    with client(address) as http:
-        reply = http.call("PUT", f"/v1/dsn-keys/{service}", body, {"Content-Type": "application/json"})
-    assert 201 == reply.status, reply.document
-    return Dsn(key, reply.document["keys"][0]["project"])
-
-
-def status_of_post(address, dsn, body, coding="identity"):
-    """The status with which a facade answers an envelope; None if it does not answer."""
-    with suppress(*CLIENT_ERRORS), client(address, LONGEST_S) as http:
-        return http.call("POST", dsn.path(), body, dsn.headers | {"Content-Encoding": coding}).status
-    return None
 
 
 def stored_event_ids(address):
@@ -47,11 +24,6 @@ def stored_event_ids(address):
     with client(address) as http:
         reply = http.call("GET", "/v1/table?q=sentry.event_id%3D*+|+stats+count()+by+sentry.event_id")
     return Counter(dict(reply.document["rows"])) if reply.status == 200 else None
-
-
-def peak_memory_mib(process):
-    status = Path(f"/proc/{process.pid}/status").read_text()
-    return int(status.partition("VmHWM:")[2].split()[0]) / 1_024
 
 
 def test_each_acknowledged_event_is_stored_once_although_two_of_three_hosts_are_killed(site):  # noqa: F811 (a fixture)

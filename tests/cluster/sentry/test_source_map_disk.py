@@ -8,9 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from scripts.launcher.background_processes import ROOT
-from tests.cluster.sentry.test_events import add_dsn_at
-from tests.cluster.sentry.test_source_map_storage import is_applied, listed_maps, map_of
-from tests.cluster.test_serve import site  # noqa: F401 (a fixture)
+from tests.support.cluster.loopback_site import site  # noqa: F401 (a fixture)
+from tests.support.cluster.sentry_hosts import add_dsn_at, is_applied, listed_maps, map_of
 from tests.support.served import LONGEST_S, Foreground
 from tests.support.source_maps import bundle, large_map, new_debug_id, poster_at, upload
 from tests.support.waiting import eventually

@@ -1,7 +1,6 @@
 """Source maps at real hosts: while hosts die, in backups, beside the previous release, and among costly uploads."""
 
 import itertools
-import json
 import os
 import secrets
 import sys
@@ -12,10 +11,20 @@ from functools import partial
 import pytest
 
 from scripts.launcher.background_processes import ROOT
-from tests.cluster.sentry.test_events import GROWTH_MIB, HOSTS, MIB, add_dsn_at, peak_memory_mib, status_of_post
-from tests.cluster.test_serve import site  # noqa: F401 (a fixture)
-from tests.support.http_client import client
-from tests.support.sentry import crash, envelope, event
+from tests.support.cluster.loopback_site import site  # noqa: F401 (a fixture)
+from tests.support.cluster.sentry_hosts import (
+    GROWTH_MIB,
+    HOSTS,
+    MIB,
+    add_dsn_at,
+    call,
+    is_applied,
+    listed_maps,
+    map_of,
+    peak_memory_mib,
+    status_of_post,
+)
+from tests.support.sentry import envelope, event
 from tests.support.served import LONGEST_S, Foreground, wait_until_in_sync
 from tests.support.servers import facade_on
 from tests.support.source_maps import (
@@ -24,7 +33,6 @@ from tests.support.source_maps import (
     bundle,
     bundle_of,
     form,
-    large_map,
     new_debug_id,
     poster_at,
     source_map,
@@ -32,36 +40,6 @@ from tests.support.source_maps import (
 )
 from tests.support.versions import PREVIOUS, checkout_of
 from tests.support.waiting import eventually
-
-
-def call(address, method, path):
-    with client(address, LONGEST_S) as http:
-        return http.call(method, path)
-
-
-def listed_maps(address):
-    """The stored sizes by debug id; None if the host cannot tell yet."""
-    reply = call(address, "GET", "/v1/source-maps")
-    return {row["id"]: row["stored_bytes"] for row in reply.document["source_maps"]} if reply.status == 200 else None
-
-
-def map_of(debug_id):
-    """A map of several pieces, whose first line of source names it."""
-    outline = json.loads(large_map(debug_id))
-    outline["sourcesContent"][0] = f"throw new Error('{debug_id[:8]}');\n{outline['sourcesContent'][0]}"
-    return json.dumps(outline).encode()
-
-
-def is_applied(address, dsn, debug_id):
-    """Send an event from the script of a map, and check whether it is stored with the source line."""
-    script = "https://shop.example/a.js"
-    frame = {"filename": script, "abs_path": script, "function": "f", "lineno": 1, "colno": 1, "in_app": True}
-    images = [{"type": "sourcemap", "code_file": script, "debug_id": debug_id}]
-    item = crash(frame, platform="javascript", debug_meta={"images": images})
-    if status_of_post(address, dsn, envelope(item)) != 200:
-        return False
-    stored = call(address, "GET", f"/v1/messages?q=sentry.event_id%3D{item[1]['event_id']}").document
-    return f"new Error('{debug_id[:8]}')" in json.dumps(stored)
 
 
 def test_a_map_outlives_two_of_three_hosts_and_a_restore(site, tmp_path):  # noqa: F811 (a fixture)

@@ -4,8 +4,7 @@ import pytest
 import tomlkit
 
 from common.config.migrations.retired_keys import RETIRED_KEYS
-from tests.cluster.sentry.test_events import add_dsn_at
-from tests.cluster.sentry.test_source_map_storage import is_applied, listed_maps, map_of
+from tests.support.cluster.sentry_hosts import add_dsn_at, is_applied, listed_maps, map_of
 from tests.support.clusters import up_until_killed
 from tests.support.history import HistoryCluster, wait_until
 from tests.support.s3 import s3_mock

@@ -15,10 +15,10 @@ from common.security.tokens import Scope, Token, digest_of
 from scripts.command_line.admin import tokens
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
-from tests.interface.shippers.test_clients import daemon
 from tests.support.host import running_host
 from tests.support.manual import blocks
 from tests.support.page import CHROMIUM, live, texts
+from tests.support.shippers.daemons import daemon
 from tests.support.waiting import eventually
 
 OAUTH2_PROXY = "oauth2-proxy/bin/oauth2-proxy"  # below build/, where .ci/oauth2-proxy puts it

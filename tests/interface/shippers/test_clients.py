@@ -18,6 +18,7 @@ import pytest
 from scripts.client import Client
 from tests.support import commands, manual
 from tests.support.selection.requirements import SHIPPERS
+from tests.support.shippers.daemons import daemon
 from tests.support.waiting import eventually
 
 TIME = "2025-11-24T08:00:00.500Z"
@@ -51,18 +52,6 @@ def python_record(text, **extra):
     record = logging.LogRecord("shop", logging.ERROR, "shop.py", 1, f"{first} %s", (second,), None)
     vars(record).update(extra, created=datetime.fromisoformat(TIME).timestamp())
     return record
-
-
-@contextlib.contextmanager
-def daemon(name, *arguments):
-    """Run an unpacked Debian program in the foreground."""
-    libraries = [*SHIPPERS.glob("usr/lib/*"), *SHIPPERS.glob("lib/*")]
-    environ = {"LD_LIBRARY_PATH": ":".join(map(str, libraries))}
-    with subprocess.Popen([SHIPPERS / "usr/sbin" / name, *arguments], env=environ) as process:
-        try:
-            yield
-        finally:
-            process.kill()
 
 
 @pytest.mark.needs("node", "shippers/node_modules")

@@ -12,9 +12,9 @@ import pytest
 from common.hostport import split
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
-from tests.interface.shippers.test_collect import Run, needs_journal, write_journal
 from tests.support import commands
 from tests.support.collecting import FULL, collecting
+from tests.support.shippers.collector_runs import Run, needs_journal, write_journal
 from tests.support.versions import PREVIOUS, checkout_of
 
 pytestmark = [needs_journal, pytest.mark.filterwarnings("ignore::scripts.client.HintWarning")]

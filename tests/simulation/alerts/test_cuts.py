@@ -8,15 +8,8 @@ from common.errors import DeliveryError, FailureScope
 from nodes.alerts.split_evidence import SplitEvidence
 from nodes.alerts.split_review import EVIDENCE_S
 from tests.simulation.alerts.cuts import CALM_S, SENDER, cut_trial
-from tests.simulation.alerts.receivers import KINDS
+from tests.support.simulation.alert_cuts import ENDED, OPEN, SLOW, assert_alerts
 from tests.support.virtual_time import in_virtual_time
-
-ENDED, OPEN = [False], [True]
-SLOW = pytest.mark.slow
-
-
-def assert_alerts(trial, expected):
-    assert dict.fromkeys(KINDS, expected) == trial.alerts()
 
 
 @pytest.mark.parametrize(

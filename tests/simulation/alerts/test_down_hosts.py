@@ -5,7 +5,7 @@ from asyncio import sleep
 import pytest
 
 from tests.simulation.alerts.cuts import CALM_S, SENDER, cut_trial
-from tests.simulation.alerts.test_cuts import ENDED, OPEN, SLOW, assert_alerts
+from tests.support.simulation.alert_cuts import ENDED, OPEN, SLOW, assert_alerts
 from tests.support.virtual_time import in_virtual_time
 
 DOWN_S = 240  # longer than `collectors` allows

@@ -2,11 +2,9 @@
 
 import itertools
 
-import click
 import pytest
 
 from common import ids
-from common.errors import RequestError
 from common.protocol.log_message import Message
 from common.query.syntax import parser
 from common.text import durations
@@ -15,20 +13,18 @@ from facade.alerts.schema import AlertRequest
 from facade.api import query_string
 from facade.query import counts, read_from_position, table_handler
 from scripts.command_line import program
+from tests.support.duration_spellings import (
+    DAY_MS,
+    MISTAKES,
+    SPELLINGS_MS,
+    YEAR_MS,
+    assert_answers_mistakes_with_an_example,
+    assert_reads_every_spelling,
+)
 from tests.support.javascript import results_in_page
 from tests.support.selection.cases import quick_only
 
 NOW_MS = 1_795_507_200_000
-SPELLINGS_MS = {
-    **dict.fromkeys(("1h30m", "90min", "1.5h", "1h 30m", "90 Minutes", "1H30m", "5400s", "30m1hr"), 5_400_000),
-    **dict.fromkeys(("1.5s", "1500ms", "1s500ms", ".025m", "1500000\u00b5s", "15e8ns", " 1.5 sec "), 1_500),
-    "2 hours": 7_200_000,
-    "1.1h": 3_960_000,
-    "500ms": 500,
-    "1w": 604_800_000,
-    "1y": 31_536_000_000,
-}
-MISTAKES = ["hour", "months", "1 month", "h", "5x", "1h30", "1,5h", "1h-5m", "1..5h", "\u0665m", "nan", "9" * 500 + "s"]
 
 
 def rule_ms(member, **others):
@@ -44,7 +40,6 @@ def flag_ms(command, flag):
     return lambda text: 1_000 * option.type.convert(text, option, None)
 
 
-DAY_MS, YEAR_MS = 86_400_000, 31_536_000_000
 # For each door: a function that reads a text as milliseconds, and the shortest and longest duration that it allows.
 DOORS = {
     "from and to": (lambda text: NOW_MS - query_string.ms_of(text, "from", NOW_MS * 10**6), 0, YEAR_MS),
@@ -61,25 +56,16 @@ DOORS = {
     "top --seconds": (flag_ms("top", "--seconds"), 100, YEAR_MS),
     "bench --seconds": (flag_ms("bench", "--seconds"), 100, 600_000),
 }
-REFUSALS = (RequestError, click.BadParameter)
 
 
 @pytest.mark.parametrize("door", DOORS)
 def test_every_door_reads_every_spelling_within_its_limits(door):
-    read_ms, shortest_ms, longest_ms = DOORS[door]
-    for text, expected_ms in SPELLINGS_MS.items():
-        if shortest_ms <= expected_ms <= longest_ms:
-            assert expected_ms == read_ms(text), text
-        else:
-            with pytest.raises(REFUSALS):
-                read_ms(text)
+    assert_reads_every_spelling(DOORS[door])
 
 
 @pytest.mark.parametrize("door", DOORS)
 def test_every_door_answers_a_mistake_with_an_example(door):
-    for text in MISTAKES:
-        with pytest.raises(REFUSALS, match="such as"):
-            DOORS[door][0](text)
+    assert_answers_mistakes_with_an_example(DOORS[door])
 
 
 def test_fields_have_the_same_spellings_but_no_years():

@@ -5,7 +5,7 @@ import pytest
 from common.protocol.replication import NO_SET, Bootstrap, InSyncSet, Lineage, Renew
 from common.protocol.requests_and_replies import LEASE_S
 from registry.in_sync_replicas import FIRST_RENEWALS_S
-from tests.unit.registry.test_in_sync_replicas import INCARNATIONS, A, B, C, World, identity, member, set_of
+from tests.support.in_sync_sets import INCARNATIONS, A, B, C, World, identity, member, set_of
 
 WITHOUT_B = Lineage(term=5, written_term=3, records=10, passed_over=((B, 3),))  # of A, which has been idle since
 AHEAD = Lineage(term=4, written_term=4, records=10)

@@ -1,6 +1,5 @@
 """`/v1/changes` tells the story of a range, and is silent about what is usual."""
 
-import itertools
 import time
 from types import SimpleNamespace
 from unittest.mock import ANY
@@ -10,32 +9,12 @@ import pytest
 from common.analysis.changes import log_queries
 from common.analysis.changes import slowdowns as durations
 from facade.analysis import changes_handler as route
-from tests.support.changes import DAY, HOUR, MINUTE, START, lines, moment, ndjson, requests, scattered
-
-BEFORE, END = -20 * MINUTE, 10 * MINUTE  # The usual range is from 0 to END.
-WIKI = lines("wiki", "page served", range(BEFORE, END, 20))
-NAMES = ["".join(letters) for letters in itertools.product("klm", "ou", "rstvw")]
-
-
-def store(http, *groups):
-    response = http.simulate_post(
-        "/v1/ingest", body=ndjson(itertools.chain(*groups)), content_type="application/x-ndjson"
-    )
-    assert response.status_code == 200, response.text
-
-
-def answer(http, since=0, until=END, **params):
-    response = http.simulate_get("/v1/changes", params={"from": moment(since), "to": moment(until), **params})
-    assert response.status_code == 200, response.text
-    return response.json
+from tests.support.changes import DAY, HOUR, MINUTE, START, lines, moment, requests, scattered
+from tests.support.facades.change_requests import BEFORE, END, EVERY_DAY, NAMES, WIKI, answer, daily, store
 
 
 def story(http, *span, **params):
     return [f"{row['finding']} {row['service']}: {row['title']}" for row in answer(http, *span, **params)["changes"]]
-
-
-def daily(seconds, days):
-    return [second - back * DAY for back in days for second in seconds]
 
 
 def test_an_incident_is_told_in_order_with_numbers_examples_and_queries(http):
@@ -157,7 +136,6 @@ def test_against_the_time_before(http, is_news):
 
 
 WORKDAYS = [3, 4, 5, 6, 7, 14]  # before a Monday
-EVERY_DAY = [*range(1, 9), 14]
 
 
 def test_against_earlier_days_and_weeks(http):

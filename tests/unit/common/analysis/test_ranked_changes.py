@@ -7,7 +7,7 @@ from common.alerts import daily_digest_rows
 from common.analysis.changes.ranking import ranked_rows
 from common.analysis.changes.report_schema import ChangeReport
 from tests.support.changes import DAY, HOUR, lines, requests, scattered
-from tests.unit.common.analysis.test_changes import BEFORE, END, EVERY_DAY, NAMES, WIKI, answer, daily, store
+from tests.support.facades.change_requests import BEFORE, END, EVERY_DAY, NAMES, WIKI, answer, daily, store
 
 
 def ranked(http, *span):

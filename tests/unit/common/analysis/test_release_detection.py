@@ -6,7 +6,7 @@ import pytest
 from common.alerts import daily_digest_rows
 from common.analysis.changes.report_schema import ChangeReport
 from tests.support.changes import DAY, lines, moment
-from tests.unit.common.analysis.test_changes import BEFORE, END, answer, store
+from tests.support.facades.change_requests import BEFORE, END, answer, store
 
 
 def runs(release, start, end=END, service="shop", every=60, **fields):

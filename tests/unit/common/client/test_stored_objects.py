@@ -30,7 +30,7 @@ from common.protocol.read_position import Position
 from common.protocol.requests_and_replies import Append, Forget, ReadSince
 from common.protocol.search import Search
 from common.security.tokens import TokenEntry
-from tests.unit.common.security.test_tokens import token_named
+from tests.support.tokens import token_named
 
 RULE = Rule(name="errors", query="", search=Search(), notify=("ops",))
 

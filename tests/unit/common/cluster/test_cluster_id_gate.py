@@ -17,9 +17,9 @@ from common.protocol.cluster_identity import Certainty, Identify
 from common.protocol.replication import NO_SET, Join
 from common.protocol.requests_and_replies import Code, Failure, LookupResult, Ping, State
 from common.rpc.server import DirectHandler
+from tests.support.cluster_ids import Blocking, node
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock
-from tests.unit.common.cluster.test_ids import node
 
 READY = Report(service="test", state=State.READY)
 
@@ -49,13 +49,6 @@ class Servers:
         if address not in self.handlers:
             raise UnreachableError(address, "no connection")
         return await self.handlers[address](request)
-
-
-class Blocking:
-    """A blocking transport on top of another one."""
-
-    def __init__(self, transport):
-        self.call = lambda *arguments, **options: asyncio.run(transport.call(*arguments, **options))
 
 
 @pytest.fixture

@@ -5,21 +5,7 @@ from msgspec.structs import replace
 
 from common.cluster import cluster_ids
 from common.cluster.cluster_ids import NO_ID, ClusterId
-from common.protocol.cluster_identity import Certainty, Profile
-
-PROVISIONAL, COPIED, FINAL = Certainty
-
-
-def node(number, hosts="123", cluster_id="", certainty=PROVISIONAL, name="logs"):
-    """The profile of a logging node whose configuration has a node and a registry on some hosts."""
-    return Profile(
-        address=f"{number}:5002",
-        name=name,
-        cluster_id=cluster_id,
-        certainty=certainty,
-        nodes=tuple(f"{host}:5002" for host in hosts),
-        registries=tuple(f"{host}:5005" for host in hosts),
-    )
+from tests.support.cluster_ids import COPIED, FINAL, PROVISIONAL, node
 
 
 @pytest.mark.parametrize(

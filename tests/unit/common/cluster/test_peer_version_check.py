@@ -36,10 +36,10 @@ from common.protocol.requests_and_replies import (
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Tabulate
 from common.rpc.server import DirectHandler
+from tests.support.cluster_ids import Blocking
 from tests.support.versions import RELEASES
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock
-from tests.unit.common.cluster.test_cluster_id_gate import Blocking
 
 PEER = "2:5002"
 ANSWER = Status(service="test", state=State.READY)

@@ -9,30 +9,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from common import config
 from common.cluster.host_roster import write_roster
 from common.data_folder import copy_detection
 from common.data_folder.file_identity import FileIdentity, identity_of
 from common.errors import FatalError
+from tests.support import data_folders
+from tests.support.data_folders import URL, start, swap_for_copy
 from tests.unit.scripts.hosts import founded
 
-URL = "s3://logs/production"
-
-
-def start(folder, url=URL, others=(), **options):
-    """The doubt of a folder after a start."""
-    settings = config.check({"archive": {"url": url}})
-    copy_detection.check_and_record_home(folder, settings, others, advice="", **options)
-    return copy_detection.why_archive_is_read_only(folder, settings)
-
-
-@pytest.fixture
-def data(tmp_path):
-    (folder := tmp_path / "private/data").mkdir(parents=True)
-    for name in ("journal-5002.sqlite", "serve.lock"):
-        (folder / name).touch()
-    assert not start(folder)
-    return folder
+data = data_folders.data  # a fixture
 
 
 @pytest.fixture
@@ -52,13 +37,6 @@ def close_parent(data, monkeypatch):
             monkeypatch.setattr(os, name, denying(getattr(os, name)))
 
     return close
-
-
-def swap_for_copy(folder):
-    """Returns the new path of the original."""
-    original = folder.rename(folder.with_name("original"))
-    shutil.copytree(original, folder)
-    return original
 
 
 def as_of_0_7_0(folder):

@@ -9,11 +9,11 @@ import pytest
 from common.cluster.host_roster import write_roster
 from common.data_folder import copy_detection
 from common.errors import FatalError
-from tests.unit.common.data_folder import test_copy_detection
-from tests.unit.common.data_folder.test_copy_detection import URL, start, swap_for_copy
+from tests.support import data_folders
+from tests.support.data_folders import URL, start, swap_for_copy
 from tests.unit.scripts.hosts import founded
 
-data = test_copy_detection.data
+data = data_folders.data
 OTHER_URL = "s3://logs/rehearsal"
 ONE, TWO, THREE = (f"127.0.0.{number}:5000" for number in (1, 2, 3))
 

@@ -11,6 +11,7 @@ from common.errors import ConfigError
 from common.security import tokens as token_files
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from scripts.command_line.admin import tokens
+from tests.support.tokens import token_named
 from tests.support.versions import PREVIOUS, checkout_of
 from tests.support.waiting import ManualClock
 
@@ -58,10 +59,6 @@ def test_a_facade_does_not_start_with_an_invalid_file(tmp_path, content, message
 
     with pytest.raises(ConfigError, match=message):
         Tokens(file)
-
-
-def token_named(name, scopes=(Scope.READ,), topics=None):
-    return Token(name, scopes, digest_of(name), topics)
 
 
 def test_the_entries_of_the_cluster_outlast_a_change_of_the_file(tmp_path):

@@ -19,20 +19,18 @@ from common.errors import CostlyQueryError, InvalidMessageError, UnavailableErro
 from common.protocol.log_message import Message
 from common.protocol.search import NO_SEARCH, Search
 from common.query.protocol.search import staged_of
-from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
 from facade.alerts import evaluator_client as alerts
 from facade.alerts import handlers, new_message_kinds_preview, preview, preview_query_budget, senders_of_absence_rule
 from facade.alerts import query_advice as advisor
 from facade.alerts.senders_of_absence_rule import WatchFacts
-from facade.auth.access import Access
 from facade.auth.cross_site_protection import Origins
 from facade.client import replicated_objects
 from facade.query.advisor.field_and_value_lookups import StoredLog
-from scripts.command_line.admin import tokens
 from scripts.installer.host.default_alert_rules import CLUSTER_RULES
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
-from tests.support.facade import MESSAGES, MemorySystem
+from tests.support.facade import MESSAGES
+from tests.support.facades.alert_routes import Api
 from tests.support.stored_objects import texts_in
 
 RULE = {"query": "level>=error", "notify": ["ops"]}
@@ -40,31 +38,6 @@ ERROR_RATE = """service=api | stats count() as n, count() if (status>=500) as ba
     | math bad / n as rate | where rate>0.05 n>1"""
 COMPUTED = {"query": ERROR_RATE, "window": "10m", "every": "1m"}
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
-
-
-class Api:
-    """A facade in memory with the tokens `root`, `auditor` and `reader`; a call sends a request below /v1/alerts."""
-
-    def __init__(self, folder):
-        made = [
-            Token("root", (Scope.ADMIN,), digest_of("root"), None),
-            Token("auditor", (Scope.EDIT,), digest_of("auditor"), ("audit",)),
-            Token("reader", (Scope.READ,), digest_of("reader"), None),
-        ]
-        tokens.write(folder / "tokens.toml", made)
-        self.system = MemorySystem()
-        self.evaluator = ScriptedEvaluator(self.system)
-        self.access = Access(Tokens(folder / "tokens.toml"))
-        self.http = self.system.http(access=self.access, topics=("audit", "payroll"), destinations=DESTINATIONS)
-
-    def __call__(self, method, path="", body=None, user="root"):
-        """The response."""
-        headers = {"Authorization": f"Bearer {user}"}
-        return self.http.simulate_request(method, f"/v1/alerts{path}", json=body, headers=headers)
-
-    def entries(self):
-        """The last entry of each name."""
-        return replicated_objects.read(self.system.client, RULES, Timing())
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from facade.alerts import new_message_kinds_preview, preview, senders_of_absence
 from facade.alerts.preview_query_budget import BoundedTables, ExhaustedError
 from facade.alerts.senders_of_absence_rule import Senders, WatchFacts
 from tests.support.facade import NODES
-from tests.unit.facade.alerts.test_validation import rule
+from tests.support.facades.alert_routes import rule
 
 SECOND, MINUTE, HOUR, DAY = 1_000, 60_000, 3_600_000, 86_400_000  # in milliseconds
 NOW = 20_000 * DAY

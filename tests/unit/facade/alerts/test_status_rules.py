@@ -6,7 +6,7 @@ from common.protocol.roster_exchange import HostEntry
 from common.security.tokens import Scope, Token, digest_of
 from scripts.command_line.admin import tokens
 from tests.support.alert_api import DESTINATIONS
-from tests.unit.facade.alerts.test_alerts import Api
+from tests.support.facades.alert_routes import Api
 
 RULE = {"status": "2m", "notify": ["ops"]}
 

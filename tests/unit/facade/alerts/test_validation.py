@@ -5,14 +5,9 @@ import pytest
 from common.errors import RequestError
 from common.protocol.log_message import NAME_CHARACTERS
 from facade.alerts import validation
-from facade.alerts.schema import AlertRequest
+from tests.support.facades.alert_routes import rule
 
 WINDOW = {"above": 0, "window": "5m"}
-
-
-def rule(topics=None, **members):
-    body = AlertRequest(**{"query": "failed", "notify": "ops"} | members)
-    return validation.rule("r", body, topics, has_topics=True)
 
 
 def test_equal_rules_are_stored_in_one_form():

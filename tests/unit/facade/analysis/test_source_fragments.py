@@ -7,8 +7,8 @@ import tomllib
 import pytest
 
 from common.formats.lines.catalog import builtins
+from tests.support.facades.continuations import ERRORS
 from tests.support.sources import collect, listed, restarted
-from tests.unit.facade.ingest.doors.test_continuations import ERRORS
 
 JAVA = ["java.lang.IllegalStateException: no cart", *(f"\tat shop.Cart.pay(Cart.java:{n})" for n in range(3))]
 FRAMES = [f" {n} APP/Cart.php({n}): Cart->pay()" for n in range(1, 4)]

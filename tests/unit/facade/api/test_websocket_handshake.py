@@ -7,13 +7,7 @@ from falcon import testing
 from common.errors import OverloadError, RequestError
 from facade.api import websocket_handshake
 from facade.api.responses import StreamSemaphore
-
-HEADERS = {  # with the example of RFC 6455
-    "Upgrade": "WebSocket",
-    "Connection": "keep-alive, Upgrade",
-    "Sec-WebSocket-Version": "13",
-    "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
-}
+from tests.support.facades.connections import HEADERS
 
 
 def accept(streams, headers=HEADERS, method="GET"):

@@ -10,9 +10,9 @@ from facade.client_disconnects import PEER
 from facade.ingest.api.post_messages_handler import FAILURES, RESULTS_THAT_FIT
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from tests.support.facade import NODES
+from tests.support.facades.faulty_nodes import GONE, WAITS
 from tests.support.filtering import JSON, collect_body, encoded
 from tests.support.ingest import bulk, stored
-from tests.unit.facade.ingest.mechanisms.test_repeated_requests import GONE, WAITS
 
 A = {"@timestamp": "2025-11-24T08:00:00.000Z", "message": "a"}
 

@@ -14,8 +14,8 @@ from facade.auth.cluster_token_sync import ClusterTokens
 from facade.auth.sign_outs import SIGN_OUTS, SignOut, SignOuts
 from facade.client import replicated_objects
 from tests.support.facade import NODES, MemorySystem
+from tests.support.facades.faulty_nodes import ForgettingNode
 from tests.support.stored_objects import texts_in
-from tests.unit.facade.client.test_objects import ForgettingNode
 
 ADA, BOB = (Token(name, (Scope.ADMIN,), digest_of(name)) for name in ("ada", "bob"))
 

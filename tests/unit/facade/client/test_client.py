@@ -9,7 +9,6 @@ import pytest
 
 from common import ids
 from common.alerts.evaluator_protocol import AlertReport, RuleReport, SentTest
-from common.client.log_client import RetryPolicy
 from common.client.read_your_writes import RESET_AFTER_S
 from common.errors import DisconnectedError, PeerError, UnavailableError
 from common.protocol.log_message import Message, VectorEntry
@@ -22,10 +21,10 @@ from facade.client.client import Client
 from facade.client.cluster_connection import EARLY_S, LATE_S
 from facade.greenlet_scheduler import Scheduler
 from tests.support.facade import MESSAGES, NODES, OTHER_REGISTRY, REGISTRY, MemorySystem
+from tests.support.facades.faulty_nodes import POLICY
 from tests.support.memory_node import MemoryNode, incarnation_of
 from tests.support.memory_transport import MemoryTransport
 
-POLICY = RetryPolicy(attempt_timeout_s=1.0, deadline_s=10.0)
 STARTING = Failure(code=Code.STARTING, reason="it has just started")
 
 

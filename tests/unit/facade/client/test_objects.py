@@ -8,11 +8,11 @@ from common import ids
 from common.client.replicated_objects import KEEP_MS, ObjectKind, new_version
 from common.errors import TooLargeError
 from common.protocol.log_message import MESSAGE_BYTES, Message
-from common.protocol.requests_and_replies import Code, Forget, failure
+from common.protocol.requests_and_replies import Code, failure
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from tests.support.facade import MemorySystem
-from tests.support.memory_node import MemoryNode
+from tests.support.facades.faulty_nodes import ForgettingNode
 
 LONG = "x" * 30_000  # seven versions of it cause a compaction
 
@@ -26,20 +26,6 @@ class Note(Struct, frozen=True, tag="note"):
 
 
 NOTES = ObjectKind("_notes", Note, is_tombstone=lambda entry: entry.text is None)
-
-
-class ForgettingNode(MemoryNode):
-    """Answers Forget with its `refusal`, or carries it out after it has stored the `concurrent` messages."""
-
-    refusal, concurrent = None, ()
-
-    async def handle(self, request):
-        if not isinstance(request, Forget):
-            return await super().handle(request)
-        if self.refusal:
-            return self.refusal
-        await self.store(self.concurrent)
-        return await self.forget(request)
 
 
 @pytest.fixture

@@ -33,7 +33,7 @@ from facade.client.batch_writes import BATCH_SHARE
 from facade.client.client import COMPARISONS, FEED_READS, WAITING_COMPARISONS, Client
 from facade.query.client.table_queries import fetch_table
 from tests.support.facade import MESSAGES, NODES, REGISTRY
-from tests.unit.facade.client.test_client import POLICY
+from tests.support.facades.faulty_nodes import POLICY
 
 ID = ids.first_id(5)
 HOURLY = Count(step_ms=3_600_000)

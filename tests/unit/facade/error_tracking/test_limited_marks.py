@@ -7,8 +7,8 @@ import pytest
 from common import ids
 from common.error_tracking.marks.mark_storage import LIMITED_MARKS, MARKS
 from common.protocol.log_message import Message, canonical
+from tests.support.facades.logged_copies import counts, mark, rows
 from tests.support.stored_objects import texts_in
-from tests.unit.facade.error_tracking.test_narrow_marks import counts, mark, rows
 
 KIND = "disk full"
 MINUTE_MS = 60_000

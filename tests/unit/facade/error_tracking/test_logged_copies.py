@@ -1,68 +1,14 @@
 """For Errors, marks and an error's page, an event and its logged copy are one error."""
 
-import itertools
 from types import SimpleNamespace
 
 import pytest
 
-from common import ids
 from common.error_tracking.logged_copies import MOST_KINDS_PER_QUOTE
 from common.error_tracking.migrations.joined_copies import is_older_than_join
-from common.protocol.log_message import Message, canonical
 from common.query.error_tracking import sentry_fields as names
 from common.query.error_tracking.classify_record import exact
-
-TRACE = "TypeError: no cart\n    at total (/app/cart.js:3:43)"
-KIND = "TypeError at cart.js:total: no cart"
-TEMPLATE = "cannot sync the group <#>"
-HOUR_S = 3_600
-
-
-class Shop:
-    """Stores records at some seconds from the start of the test, and reads Errors."""
-
-    def __init__(self, system, http):
-        self._system = system
-        self._http = http
-        self._serials = itertools.count()
-        self._start_ms = ids.now_ms()
-
-    def log(self, at_s, text=TRACE, **fields):
-        encoded = canonical({"level": "error", "service": "shop", **fields})
-        time_ns = (self._start_ms + round(1_000 * at_s)) * 1_000_000
-        self._system.store([Message(ids.id_at(time_ns, next(self._serials)), text, encoded)])
-
-    def send(self, at_s, environment="production", release="1.0", text="TypeError: no cart", **fields):
-        fields = fields or {names.PLATFORM: "node", names.FRAME: "cart.js:total", names.STACKTRACE: TRACE}
-        sent = {names.FINGERPRINT: "{{ default }}", names.ENVIRONMENT: environment, names.RELEASE: release}
-        self.log(at_s, text, **sent, **fields)
-
-    def crash(self, at_s, **deployment):
-        self.send(at_s, **deployment)
-        self.log(at_s + 0.5)
-
-    def fail_to_sync(self, at_s, name, prefix="", suffix=""):
-        text = f"cannot sync the group {name}"
-        self.send(at_s, text=text, **{names.TEMPLATE: "cannot sync the group %s"})
-        self.log(at_s + 0.5, prefix + text + suffix)
-
-    def mark(self, state, kind=KIND, **members):
-        response = self._http.simulate_post(
-            "/v1/marks", json={"kind": kind, "service": "shop", "state": state} | members
-        )
-        assert response.status_code < 300, response.text
-
-    def rows(self, marks="open", **params):
-        return self._http.simulate_get("/v1/patterns", params={"by": "kind", "marks": marks, **params}).json["patterns"]
-
-    def counts(self, marks="open", **params):
-        return {row["kind"]: row["messages"] for row in self.rows(marks, **params)}
-
-    def state(self):
-        return self._http.simulate_get("/v1/error", params={"kind": KIND, "service": "shop"}).json["state"]
-
-    def found(self, query):
-        return len(self._http.simulate_get("/v1/messages", params={"q": query, "limit": 1_000}).json["messages"])
+from tests.support.facades.logged_copies import HOUR_S, KIND, TEMPLATE, TRACE, Shop
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from common.protocol.log_message import Message, canonical
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.error_tracking.marks import lookup, mark_changes, marks_from_request, message_kind_listing
+from tests.support.facades.logged_copies import counts, mark, rows
 from tests.support.stored_objects import texts_in
 
 PAGES = [
@@ -62,24 +63,6 @@ def log(system, clock):
 def flood(log):
     for page, count in (*((page, 1) for page in PAGES), ("checkout", 50)):
         log("request", count, method="GET", path=f"/{page}", status=500)
-
-
-def mark(http, kind="disk full", state="ignored", **limits):
-    return http.simulate_post("/v1/marks", json={"kind": kind, "service": "shop", "state": state, **limits})
-
-
-def rows(http, marks="open", **params):
-    answer = http.simulate_get("/v1/patterns", params={"by": "kind", "marks": marks, **params}).json
-    return {row["kind"]: row for row in answer["patterns"]}
-
-
-def counts(http, marks="open", **params):
-    """The count of each row, which must equal the sum of its trend, and the number of lines that its query finds."""
-    listed = rows(http, marks, **params)
-    for row in listed.values():
-        found = http.simulate_get("/v1/messages", params={"q": row["query"], "limit": 1_000}).json["messages"]
-        assert row["messages"] == sum(row["trend"]) == len(found)
-    return {kind: row["messages"] for kind, row in listed.items()}
 
 
 @pytest.mark.usefixtures("flood")

@@ -3,7 +3,7 @@
 import pytest
 
 from common.query.error_tracking import sentry_fields as names
-from tests.unit.facade.error_tracking.test_logged_copies import HOUR_S, KIND, TEMPLATE, TRACE, Shop
+from tests.support.facades.logged_copies import HOUR_S, KIND, TEMPLATE, TRACE, Shop
 
 SDK_LOG = {names.SDK: "sentry.node 9", names.ENVIRONMENT: "production", names.RELEASE: "1.0"}
 

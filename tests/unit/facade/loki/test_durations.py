@@ -7,8 +7,11 @@ import pytest
 
 from facade.loki.logql import literals
 from facade.loki.parameters import Parameters, TimeRange
-from tests.unit.facade import test_durations as others
-from tests.unit.facade.test_durations import YEAR_MS
+from tests.support.duration_spellings import (
+    YEAR_MS,
+    assert_answers_mistakes_with_an_example,
+    assert_reads_every_spelling,
+)
 
 
 def loki(**given):
@@ -28,11 +31,9 @@ DOORS = {
 
 
 @pytest.mark.parametrize("door", DOORS)
-def test_it_reads_every_spelling_and_answers_a_mistake_with_an_example(monkeypatch, door):
-    monkeypatch.setattr(others, "DOORS", DOORS)
-
-    others.test_every_door_reads_every_spelling_within_its_limits(door)
-    others.test_every_door_answers_a_mistake_with_an_example(door)
+def test_it_reads_every_spelling_and_answers_a_mistake_with_an_example(door):
+    assert_reads_every_spelling(DOORS[door])
+    assert_answers_mistakes_with_an_example(DOORS[door])
 
 
 @pytest.mark.parametrize("door", ["step of Loki", "since of Loki"])

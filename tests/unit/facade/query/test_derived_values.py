@@ -6,7 +6,7 @@ from common.alerts.destinations.web_ui_links import group_query
 from common.query.conditions import condition_tree, numeric_search_terms
 from common.query.migrations.stored_searches import upgraded_search
 from facade.query import search_params
-from tests.unit.facade.error_tracking.test_logged_copies import Shop
+from tests.support.facades.logged_copies import Shop
 
 SHIPPED = [
     {"resource.service.name": "shop", "resource.host.name": "web-1", "host": "shop.example"},

@@ -25,9 +25,9 @@ from facade.query.client.parallel_scans import DividedScan
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.storage.value_types import SegmentLimits
 from tests.support.facade import NODES
+from tests.support.facades.random_queries import random_query, random_sample
 from tests.support.nodes.journals import commit_own, expire, opened, range_of
 from tests.unit.facade.query.conftest import BEGIN_MS
-from tests.unit.facade.query.test_random_queries import random_query, random_sample
 
 NDJSON = {"Accept": "application/x-ndjson"}
 

@@ -13,7 +13,7 @@ from common.formats.stack_trace_languages.language_interface import any_of
 from common.query.error_tracking.root_cause_exception import CLUE, root_cause
 from nodes.storage.value_types import SegmentLimits
 from tests.support.exceptions import python
-from tests.unit.facade.ingest.doors.test_formats import ROUTES, Doors
+from tests.support.facades.format_doors import ROUTES, Doors
 
 LOGGED = "2025-11-04T08:00:00Z ERROR request failed"
 

@@ -1,7 +1,7 @@
 """Event streams, waiting pages and Loki's tail: where they begin, what they repeat, and when they end."""
 
 import json
-from contextlib import closing, nullcontext
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -16,38 +16,8 @@ from facade.auth.access import Access
 from facade.query import server_sent_events
 from facade.query.client.live_subscriptions import FeedDelivery
 from facade.query.read_from_position import Feed
-from tests.unit.facade.api.test_websocket_handshake import HEADERS
-
-EVENTS = {"Accept": "text/event-stream"}
-
-
-class Arrivals:
-    """Stands in for the subscriptions. Each wait of a reader stores the next batch, until none is left."""
-
-    max_store_ms = 20_000
-    is_attached = False
-
-    def __init__(self, system, *batches):
-        self._system = system
-        self._batches = list(batches)
-
-    def within(self, _topics):
-        return self
-
-    def subscribed(self):
-        return nullcontext(self)
-
-    def wait(self, _timeout_s):
-        if not self._batches:
-            return False
-        self._system.store(self._batches.pop(0))
-        return True
-
-    def attach(self):
-        """The reader stays detached, so it reads by itself."""
-
-    def end(self):
-        self._batches.clear()
+from tests.support.facades.connections import HEADERS
+from tests.support.facades.searches import EVENTS, Arrivals
 
 
 def line(text, age_s=0, topic="", job="web"):

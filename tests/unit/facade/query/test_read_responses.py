@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common import ids
 from common.protocol.log_message import Message
 from tests.support.facade import NODES
-from tests.unit.facade.query.test_live_reads import EVENTS, Arrivals
+from tests.support.facades.searches import EVENTS, Arrivals
 
 LINES = {"Accept": "application/x-ndjson"}
 

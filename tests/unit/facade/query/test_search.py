@@ -1,7 +1,6 @@
 """Tests of searches over HTTP, on the messages and with the examples of docs/reference/queries.md."""
 
 import json
-import re
 from contextlib import closing
 
 import pytest
@@ -13,20 +12,9 @@ from facade.greenlet_scheduler import CONNECTION_CLOSED
 from facade.query import messages_to_json, search_params, server_sent_events
 from facade.query.client.live_subscriptions import Subscriptions
 from facade.query.read_from_position import Feed
-from scripts.launcher.background_processes import ROOT
 from tests.support.facade import MemorySystem
+from tests.support.facades.searches import RECORDS, numbers, table
 from tests.support.memory_node import MemoryNode
-
-MANUAL = (ROOT / "docs/reference/queries.md").read_text() + (ROOT / "docs/reference/http.md").read_text()
-
-
-def table(header):
-    """The cells of the manual's table with this header."""
-    lines = MANUAL.split(header)[1].split("\n\n")[0].splitlines()[2:]
-    return [[cell.strip(" `").replace(r"\|", "|") for cell in re.split(r"(?<!\\)\|", line)[1:-1]] for line in lines]
-
-
-RECORDS = [{"_msg": text, **json.loads(fields)} for _, text, fields in table("| # | text |")]
 
 
 @pytest.fixture
@@ -34,12 +22,6 @@ def http(http, store):
     """A facade whose log has the messages of the manual."""
     store(RECORDS)
     return http
-
-
-def numbers(messages):
-    """The numbers that messages have in the manual."""
-    texts = [record["_msg"] for record in RECORDS]
-    return " ".join(str(texts.index(message["msg"]) + 1) for message in messages)
 
 
 @pytest.mark.slow

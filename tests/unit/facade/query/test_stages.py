@@ -10,8 +10,8 @@ from facade.query import search_params, server_sent_events
 from facade.query.client.live_subscriptions import Subscriptions
 from facade.query.read_from_position import Feed
 from tests.support.facade import MemorySystem
+from tests.support.facades.searches import RECORDS, numbers, table
 from tests.support.memory_node import MemoryNode
-from tests.unit.facade.query.test_search import RECORDS, numbers, table
 
 TOOK = '| extract "took <ms>ms on <host>"'
 LINES = [

@@ -1,6 +1,5 @@
 """Tests of facade.server.connection: one client on a real socket."""
 
-import asyncio
 import contextlib
 import http.client
 import json
@@ -16,6 +15,7 @@ from common.hostport import split
 from facade.greenlet_scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.connection import IDLE_S
 from tests.support.facade import ManualScheduler
+from tests.support.facades.connections import advance
 from tests.support.servers import hello, respond, serving_http
 from tests.support.waiting import eventually
 
@@ -271,19 +271,6 @@ def test_a_late_request_of_a_shipper_is_503(path, rest):
     assert b"503" == received.split()[1]
     assert b"Retry-After" in received
     assert b"timed out" in received
-
-
-def advance(running, seconds):
-    """Move the clock of a server that has read what was sent, and let it check its deadlines."""
-
-    async def check():
-        for _ in range(5):
-            await asyncio.sleep(0)
-        running.server.scheduler.now_s += seconds
-        for connection in tuple(running.server.connections):
-            connection.check()
-
-    asyncio.run_coroutine_threadsafe(check(), running.server.scheduler.loop).result()
 
 
 @contextlib.contextmanager

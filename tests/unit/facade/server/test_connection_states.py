@@ -6,57 +6,17 @@ from unittest.mock import Mock
 
 import pytest
 
-from common.config import Limits
-from facade.api.route_types import PathRuleTable
 from facade.api.websocket_handshake import UPGRADE
 from facade.client_disconnects import PEER
-from facade.feature_wiring import ROUTES
 from facade.greenlet_scheduler import Scheduler
 from facade.server import websocket
-from facade.server.connection import IDLE_S, READ_BYTES, SPARE_S, Connection
+from facade.server.connection import IDLE_S, READ_BYTES, SPARE_S
 from facade.server.parser import BODY_BYTES
 from facade.server.response import ClientLeftError
+from tests.support.facades.connections import GET, LIMITS, Client
 from tests.support.servers import hello
-from tests.support.waiting import ManualClock
 
-GET = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 UPLOAD = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n"
-LIMITS = Limits()
-
-
-class Client:
-    """One connection whose server and transport are mocks. A request is answered when a test says so."""
-
-    def __init__(self, scheduler, new_connection=Connection):
-        self.clock = ManualClock()
-        self.server = Mock(
-            scheduler=scheduler,
-            application=hello,
-            routes=ROUTES,
-            rules=PathRuleTable(ROUTES),
-            accepting=True,
-            crowded=False,
-            body_slots=None,
-        )
-        self.server.received = memoryview(bytearray(4 * READ_BYTES))
-        self.server.opened.return_value = False
-        self.transport = Mock(**{"is_closing.return_value": False, "get_write_buffer_size.return_value": 0})
-        extras = {"peername": ("192.0.2.1", 1), "socket": Mock(**{"fileno.side_effect": OSError})}
-        self.transport.get_extra_info = extras.get
-        self.connection = new_connection(self.server, LIMITS, clock=self.clock)
-        self.connection.connection_made(self.transport)
-
-    def send(self, data):
-        self.server.received[: len(data)] = data
-        self.connection.buffer_updated(len(data))
-
-    def check_after(self, seconds):
-        self.clock.now_s += seconds
-        self.connection.check()
-
-    @property
-    def received(self):
-        return b"".join(call.args[0] for call in self.transport.write.call_args_list)
 
 
 @pytest.fixture

@@ -22,10 +22,10 @@ from scripts.client.errors import Error, HttpsRequiredError
 from scripts.shared.certificate_pinning import unverified_context
 from tests.support.certificates import issue
 from tests.support.facade import ManualScheduler
+from tests.support.facades.connections import Records, advance
 from tests.support.receiver import Receiver
 from tests.support.servers import get, hello, raw_response, respond, serving_http
 from tests.support.waiting import becomes, eventually
-from tests.unit.facade.server.test_connection import advance
 
 pytestmark = [pytest.mark.needs("openssl"), pytest.mark.usefixtures("short_waits")]
 GET = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -55,36 +55,6 @@ def connect(running, version=ssl.TLSVersion.TLSv1_3):
     context.maximum_version = version
     context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
     return context.wrap_socket(tcp(running), suppress_ragged_eofs=False)
-
-
-class Records:
-    """The client's side of TLS on a socket, for tests that choose when each byte is sent."""
-
-    def __init__(self, connection):
-        self.socket, self.incoming, self.outgoing = connection, ssl.MemoryBIO(), ssl.MemoryBIO()
-        self.tls = unverified_context().wrap_bio(self.incoming, self.outgoing)
-
-    def until_done(self, call):
-        while True:
-            with contextlib.suppress(ssl.SSLWantReadError):
-                return call()
-            if self.outgoing.pending:
-                self.socket.sendall(self.outgoing.read())
-            self.incoming.write(received := self.socket.recv(65_536))
-            assert received
-
-    def hello(self):
-        with contextlib.suppress(ssl.SSLWantReadError):
-            self.tls.do_handshake()
-        return self.outgoing.read()
-
-    def encrypted(self, text):
-        self.until_done(self.tls.do_handshake)
-        self.tls.write(text)
-        return self.outgoing.read()
-
-    def read(self):
-        return self.until_done(partial(self.tls.read, 65_536))
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,7 @@ from facade.server.certificate import load
 from facade.server.connection import IDLE_S, SPARE_S
 from facade.server.tls import TlsConnection
 from tests.support.certificates import issue
-from tests.unit.facade.server.test_connection_states import GET, LIMITS, Client
-from tests.unit.facade.server.test_tls import Records
+from tests.support.facades.connections import GET, LIMITS, Client, Records
 
 pytestmark = pytest.mark.needs("openssl")
 TOO_LARGE = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n"

@@ -25,9 +25,9 @@ from facade.alerts.cluster_status_section import (
 )
 from facade.status.metrics import FacadeMetrics
 from facade.status.process_polling import TimedReply
+from tests.support.facades.status_cluster import MESSAGES, NODES, MemoryCluster, replica_report
 from tests.support.servers import metric_values
 from tests.support.waiting import eventually
-from tests.unit.facade.status.test_collector import MESSAGES, NODES, MemoryCluster, replica_report
 
 NOW_MS = 10 * MISSED_MS
 

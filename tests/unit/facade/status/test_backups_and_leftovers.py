@@ -4,16 +4,12 @@ import msgspec
 import pytest
 
 from common.data_folder import last_backup_record, set_aside_old_data
-from common.protocol.admin import Report, TopicReport
-from common.protocol.requests_and_replies import State
+from common.protocol.admin import TopicReport
 from facade.status.backup_status import log_status, set_aside_warnings, stray_warnings, unreadable_warnings
 from nodes.logging_node import backup_status
 from scripts.shared import output
 from tests.support.disks import unreadable
-
-
-def report(**fields):
-    return Report(service="logging-service", state=State.READY, **fields)
+from tests.support.facades.status_reports import report
 
 
 def test_the_summary_has_all_topics_and_the_latest_backup_of_any_node(capsys):

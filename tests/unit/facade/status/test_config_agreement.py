@@ -3,13 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from common import config
 from common.cluster.peer_version_check import UPGRADE_ADVICE
-from common.cluster.process_cluster_id import profile_of
 from common.cluster.settings_comparison import DROP, FILTERED, NOT_SET
 from common.cluster.token_file_digest import UNREADABLE
 from common.errors import ForeignError, OutdatedError
-from common.protocol.admin import ArchiveReport, Report
+from common.protocol.admin import Report
 from common.protocol.cluster_identity import Profile
 from common.protocol.requests_and_replies import State
 from facade.status.config_agreement import (
@@ -19,14 +17,7 @@ from facade.status.config_agreement import (
     listed_elsewhere,
     token_warnings,
 )
-
-
-def report(tables=None, problem=None):
-    """The report of a node with some settings, and with an archive if `problem` is a text."""
-    counts = dict.fromkeys(("messages", "size_bytes", "copied_bytes", "waiting", "requests", "received_bytes"), 1)
-    archive = None if problem is None else ArchiveReport(**counts, lag_s=0.0, problem=problem)
-    profile = profile_of(config.check(tables or {}))
-    return Report(service="logging-service", state=State.READY, profile=profile, archive=archive)
+from tests.support.facades.status_cluster import report
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from common.protocol.admin import Health, TopicReport
 from common.protocol.log_message import Message
 from facade.status.metrics import FacadeMetrics
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY, MemorySystem
+from tests.support.facades.status_cluster import MemoryCluster, replica_report
 from tests.support.servers import metric_values
-from tests.unit.facade.status.test_collector import MemoryCluster, replica_report
 
 
 def test_labels_are_bounded():

@@ -17,9 +17,8 @@ from facade.status.safety_and_warnings import full_disk_advice
 from facade.status.topics import at_risk_until_ms, cluster_command, combined, plain_command, statuses, topic_warnings
 from scripts.launcher.confirm_retention_options import parse_limits
 from scripts.shared import output
+from tests.support.facades.status_cluster import NODES, MemoryCluster, report
 from tests.support.servers import metric_values
-from tests.unit.facade.status.test_collector import NODES, MemoryCluster
-from tests.unit.facade.status.test_config_agreement import report
 
 DEFAULT = TopicReport(topic="", messages=5, size_bytes=500, oldest_ms=1_000)
 AUDIT = TopicReport(topic="audit", messages=2, size_bytes=200, oldest_ms=2_000, retention_days=400.0)

@@ -9,7 +9,7 @@ from common.protocol.cluster_identity import Profile
 from common.protocol.requests_and_replies import State
 from common.security.tokens import digest_of
 from facade.status.status_collection import SLOW_S, StatusCollector
-from tests.unit.facade.status.test_collector import FACADE, NODES, MemoryCluster, replica_report
+from tests.support.facades.status_cluster import FACADE, NODES, MemoryCluster, replica_report
 
 DAY_S = 86_400
 FULL = "nothing can be written: disk full"

@@ -8,7 +8,7 @@ from common.alerts.rules import RuleKind
 from nodes.alerts import delivery_backlog as backlog_module
 from nodes.alerts.delivery_backlog import GATHER_MATCHES, QueuedDelivery, RuleBacklog
 from nodes.alerts.pager_messages import fires_again, present_state
-from tests.unit.nodes.alerts.test_delivery_ledger import delivery
+from tests.support.nodes.alert_state import delivery
 
 
 def queued(number, occasion=Occasion.FIRING, *, is_unsent=True, **attributes):

@@ -4,25 +4,18 @@ import pytest
 from msgspec.structs import replace
 
 from common.alerts.evaluator_protocol import Delivery, RuleReport
-from common.alerts.notifications import LabelSet, Notification, Occasion
+from common.alerts.notifications import LabelSet, Occasion
 from common.alerts.rules import RuleKind
 from common.errors import DeliveryError, FailureScope
 from common.flow_control.backoff import Backoff
 from nodes.alerts.delivery_ledger import HISTORY, Ledger
-from nodes.alerts.delivery_record import FAILED_MS, Receipt, StoredDelivery
+from nodes.alerts.delivery_record import FAILED_MS, Receipt
 from nodes.alerts.delivery_report import history, with_deliveries
 from nodes.alerts.destination_backoff import STREAK_FAILURES, DestinationPause
 from nodes.alerts.destinations import DeliveryLimits
 from nodes.alerts.repeat_schedule import Resending
+from tests.support.nodes.alert_state import delivery
 from tests.support.notifications import NOW_MS, content_of
-
-
-def delivery(number, occasion=Occasion.FIRING, host="db", kind=RuleKind.ABSENT, topics=None, **attributes):
-    notification = Notification(
-        id=str(number), rule="r", kind=kind, occasion=occasion, made_ms=NOW_MS, group=(host,), topics=topics
-    )
-    attributes = {"origin": "1", "destination": "ops", "by": ("host",), "sequence": number, **attributes}
-    return StoredDelivery(notification=notification, **attributes)
 
 
 def kept(ledger):

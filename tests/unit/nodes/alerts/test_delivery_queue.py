@@ -17,9 +17,9 @@ from nodes.alerts.delivery_queue import COMMIT_S, DeliveryQueue
 from nodes.alerts.destinations import DeliveryLimits
 from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.split_review import SplitReview
+from tests.support.nodes.alert_state import delivery
 from tests.support.notifications import NOW_MS, content_of
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.alerts.test_delivery_ledger import delivery
 
 SINGLE, SUMMARIES = DeliveryLimits(batch=1), DeliveryLimits(flood=2)
 PAGERDUTY, ALERTMANAGER = services()["pagerduty"].limits, services()["alertmanager"].limits

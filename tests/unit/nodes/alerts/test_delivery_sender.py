@@ -12,12 +12,11 @@ from common.protocol.requests_and_replies import Code, Failure
 from nodes.alerts.delivery_ledger import Ledger
 from nodes.alerts.delivery_sender import LINES_TIMEOUT_S, DeliverySender
 from tests.support.alert_world import AlertWorld, now_ms
+from tests.support.nodes.alert_state import delivery, reader
 from tests.support.notifications import content_of
 from tests.support.outbox import world_with_rule
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.evaluation import client_of
-from tests.unit.nodes.alerts.test_delivery_ledger import delivery
-from tests.unit.nodes.alerts.test_store import reader
 
 pytestmark = pytest.mark.usefixtures("one_host")
 

@@ -11,8 +11,8 @@ from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.protocol.log_message import Message
 from common.query.values.text_normalisation import FAILED_UNIT
 from tests.support.alert_world import AlertWorld
+from tests.support.nodes.new_kinds import told
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.alerts.error_tracking.test_new_message_kinds import told
 
 FAILED = ("Failed with result 'exit-code'.", {FAILED_UNIT: "shop.service", "result": "exit-code"})
 EXITED = ("Main process exited, code=exited, status=3/NOTIMPLEMENTED", {})

@@ -19,12 +19,11 @@ from nodes.alerts.conditions.state import condition_id
 from nodes.alerts.delivery_record import FAILED_MS
 from nodes.alerts.migrations.stored_deliveries import upgrade_delivery
 from tests.support.alert_world import new_id
+from tests.support.nodes.alert_state import delivery, progress, reader
 from tests.support.notifications import NOW_MS
 from tests.support.outbox import world_with_rule
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import rule_of
-from tests.unit.nodes.alerts.test_delivery_ledger import delivery
-from tests.unit.nodes.alerts.test_store import progress, reader
 
 SEARCHES = {
     "0.3.0": ("status=502", '["and",[["equals","status","502"]]]'),

@@ -10,32 +10,16 @@ from common.client.replicated_objects import KEEP_MS
 from common.errors import UnavailableError
 from facade.alerts import stored_rule_entries
 from nodes.alerts.backup_restore_notice import announce_restore
-from nodes.alerts.conditions.state import ConditionState, GroupState
-from nodes.alerts.store import RETIRED_MS, AlertStore, RuleProgress
+from nodes.alerts.conditions.state import GroupState
+from nodes.alerts.store import RETIRED_MS, AlertStore
 from tests.support.alert_world import new_id, now_ms
+from tests.support.nodes.alert_state import compacted, progress, reader
 from tests.support.outbox import notify, term, world_with_rule
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, WEB
 from tests.unit.nodes.alerts.evaluation import client_of
 
 pytestmark = pytest.mark.usefixtures("one_host")
-
-
-async def reader(world):
-    store = AlertStore(client_of(world.logs["c"].handle), now_ms)
-    await store.read()
-    return store
-
-
-async def compacted(world):
-    """What a new reader finds after a compaction."""
-    await (await reader(world)).compact([])
-    return await reader(world)
-
-
-def progress(entry, version, *groups):
-    state = msgspec.Raw(msgspec.json.encode(ConditionState(groups=[*groups])))
-    return RuleProgress(name="r", origin=entry.origin, entry=entry.version, version=version, position="", state=state)
 
 
 @in_virtual_time

@@ -4,9 +4,9 @@ import pytest
 
 from nodes.alerts import store
 from tests.support.alert_world import new_id
+from tests.support.nodes.alert_state import compacted, progress, reader
 from tests.support.outbox import world_with_rule
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.alerts.test_store import compacted, progress, reader
 
 pytestmark = pytest.mark.usefixtures("one_host")
 

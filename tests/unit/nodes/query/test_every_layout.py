@@ -19,8 +19,8 @@ from nodes.query.shortcuts import pruning
 from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.segments import writer
 from nodes.storage.segments.index import building
+from tests.support.storage.damage import as_in_0_3_0
 from tests.unit.nodes.query.small_logs import Node, message
-from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 FAILED_REQUEST = {"traceparent": f"00-{TRACE}-00f067aa0ba902b7-01", "code": 502, "method": "GET"}

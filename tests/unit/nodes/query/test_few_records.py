@@ -6,22 +6,22 @@ import pytest
 
 from common.query.grouping.group_by_dimensions import RECORD_KEY
 from nodes.query import shortcut_hooks
+from tests.support.nodes import shortcuts, watched_queries
 from tests.support.nodes.matching import watch_of
 from tests.support.selection.cases import quick_only
-from tests.unit.nodes.query import test_matching, test_shortcuts
 from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message
 
-TEXTS = [*test_matching.WORDS, *test_shortcuts.TEXTS, *test_shortcuts.LINES, "", "web-1  | WARN İstanbul"]
+TEXTS = [*watched_queries.WORDS, *shortcuts.TEXTS, *shortcuts.LINES, "", "web-1  | WARN İstanbul"]
 NAMES = ["host", "service", "level", "status", "n", "took", "note", "tags", "unit", "threefold.service", "K"]
 NAMES += ["env", "user", "code", "release"]
 VALUES = [
     *(0, 3, 50, 503, -1, 2.5, 503.0, 1e21, 1e-7, 2**70, True, False, "", "-", "503", " 503", "1.5s", "2KB", "error"),
     *("h1", "H1", "\x1b[1mh1\x1b[0m", "a\0\1b", "é" * 300, '["x",503]', "192.0.2.1", "sshd.service", "unknown_service"),
-    *test_matching.WORDS,
+    *watched_queries.WORDS,
 ]
 QUERIES = [
-    *test_matching.QUERIES,
-    *test_shortcuts.SEARCHES,
+    *watched_queries.QUERIES,
+    *shortcuts.SEARCHES,
     *("took>1s", "n>1KB", "host=192.0.2.0/24", "note=*", 'note=""', "n=true", "status=503", "-level=*", "@service=*"),
     *("K=*", "istanbul", "2.5", "@error(type)=TypeError", "status>=100 status<600", "threefold.service=h1"),
     *("@record(status) >= 500", "@record(environment) = h1", "-@record(user) = *", "@record(release) = 2.5"),
@@ -49,9 +49,9 @@ async def match_both_ways(messages, watches):
     node = Node()
     await node.add(messages, ORIGINS[0])
     shortcut_hooks.taken.clear()
-    with test_shortcuts.switched_off(shortcut_hooks.ALL):
+    with shortcuts.switched_off(shortcut_hooks.ALL):
         plain = await node.match(*watches)
-    with test_shortcuts.switched_off():
+    with shortcuts.switched_off():
         for watch, expected, result in zip(watches, plain, await node.match(*watches), strict=True):
             assert expected == result, watch
     return "few_records" in shortcut_hooks.taken

@@ -12,10 +12,10 @@ from nodes.query import shortcut_hooks
 from nodes.storage.arrow_batch_exports import JoinedBatch
 from nodes.storage.search_index_exports import FIELD, MINUTE_MS
 from nodes.storage.value_types import ABOVE_ALL
+from tests.support.nodes.shortcuts import switched_off
 from tests.support.selection.cases import quick_only
+from tests.support.storage.damage import flipped
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of
-from tests.unit.nodes.query.test_shortcuts import switched_off
-from tests.unit.nodes.storage.segments.test_damage import flipped
 
 SEARCHES = [
     "",

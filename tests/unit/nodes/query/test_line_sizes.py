@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from nodes.storage.segments.file_reader import FileReader
-from tests.unit.nodes.query.test_shortcuts import START_S, random_log
+from tests.support.nodes.shortcuts import START_S, random_log
 
 BYTES = {"query": 'sum(bytes_over_time({app="web"}[30m]))'}
 LINES = [

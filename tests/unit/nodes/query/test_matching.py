@@ -23,23 +23,8 @@ from nodes.query.shortcuts import prefilter
 from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.nodes.matching import compare, counts_of, follow, read_since, watch_of
+from tests.support.nodes.watched_queries import QUERIES, WORDS
 from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message
-
-WORDS = ["disk", "full", "Straße", "STRASSE", "time-out", "e\u0301tat", "état", "\u212aelvin", "user=7", "a.b", "ERROR"]
-WORDS += ["4711", "47110", "ord4711"]
-QUERIES = [
-    *("", "disk", "full -disk", '"disk full"', "strasse", "état", "kelvin", "a.b OR time-out", "absent", "di*k", "ll"),
-    *(
-        'msg~"disk (full|time)"',
-        'msg~"^\\w+$"',
-        'msg~"kelvin|a\\.b"',
-        "level>=error",
-        "host=h1 status>=500",
-        "-host=h2",
-    ),
-    *("503", "disk -200", "@host=h1", "4711", "471", "disk -4711", "*471*"),
-    *("note=disk*", "@topic=audit full", '* | extract "user=<user>" | filter user=7*'),
-]
 
 
 @pytest.fixture(autouse=True)

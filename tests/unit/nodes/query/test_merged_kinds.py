@@ -12,9 +12,9 @@ from nodes.storage.maintenance.compaction.file_replacement import Replacement
 from nodes.storage.maintenance.compaction.merge_policy import Merge
 from nodes.storage.segments.index.stored_format import KINDS, MAGIC
 from nodes.storage.value_types import ABOVE_ALL
+from tests.support.nodes.shortcuts import START_S
+from tests.support.nodes.stored_kinds import add, empty_log, stored_groups
 from tests.unit.nodes.query.small_logs import message
-from tests.unit.nodes.query.test_shortcuts import START_S
-from tests.unit.nodes.query.test_stored_kinds import add, empty_log, stored_groups
 
 ROWS = 40  # of each input, which are two row groups
 

@@ -24,8 +24,8 @@ from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
+from tests.support.storage.damage import as_in_0_3_0
 from tests.support.versions import with_regexes
-from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 ADMINS = ["admin", '["dev", "Admin"]', '[{"a":["x"]},"]","admin",null]']
 FINDS = {

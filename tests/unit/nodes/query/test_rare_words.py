@@ -12,9 +12,9 @@ from common.query.protocol.summary_requests import Survey
 from nodes.query import shortcut_hooks
 from nodes.query.shortcuts import rare_words
 from nodes.storage.segments.parquet import chunk_checksums, pages
+from tests.support.nodes.shortcuts import switched_off
 from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of
-from tests.unit.nodes.query.test_shortcuts import switched_off
 
 
 def test_a_word_is_found_only_within_one_string_of_a_slice():

@@ -15,10 +15,10 @@ from nodes.query import shortcut_hooks
 from nodes.query.evaluation import derived_record_values
 from nodes.query.shortcuts.error_tracking import precompute_for_index
 from nodes.storage.arrow_batch_exports import MessageBatch
-from tests.unit.common.query.test_derived_record_values import EXAMPLES
+from tests.support.derived_values import EXAMPLES
+from tests.support.nodes.shortcuts import HOUR_S, START_S, compare
+from tests.support.nodes.stored_kinds import empty_log, seal_fields, stored_groups
 from tests.unit.nodes.query.small_logs import message
-from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, compare
-from tests.unit.nodes.query.test_stored_kinds import empty_log, seal_fields, stored_groups
 
 SEEDS = range(int(os.environ.get("SHORTCUT_SEEDS", "2")))
 ERRORS = "(level>=error OR @record(status) >= 500)"

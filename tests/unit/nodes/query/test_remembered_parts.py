@@ -19,8 +19,8 @@ from nodes.storage.segments import query_result_cache
 from nodes.storage.segments.cache import CacheBudget
 from nodes.storage.segments.query_result_cache import ENTRY_BYTES, PROTECTED_S, RESULT_SHARE, ResultCache, ResultKey
 from nodes.storage.value_types import ABOVE_ALL
+from tests.support.nodes.shortcuts import HOUR_S, START_S, random_log
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, reducer_of, search_of, table_request
-from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, random_log
 
 pytestmark = pytest.mark.shortcuts
 

@@ -5,9 +5,9 @@ from collections import Counter
 from common.protocol.log_message import fields_of
 from common.query.error_tracking import classify_record
 from common.query.error_tracking import sentry_fields as names
+from tests.support.nodes.shortcuts import START_S
+from tests.support.nodes.stored_kinds import empty_log
 from tests.unit.nodes.query.small_logs import message
-from tests.unit.nodes.query.test_shortcuts import START_S
-from tests.unit.nodes.query.test_stored_kinds import empty_log
 
 TRACE = "TypeError: no cart {}\n    at total (/app/cart.js:3:43)"
 EARLIER = "OSError: no route {}\n    at send (/app/mail.js:3:43)"

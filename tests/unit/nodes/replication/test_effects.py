@@ -16,10 +16,10 @@ from common.protocol.roster_exchange import HostEntry
 from nodes.replication.core.effects import AppendOutcome, Commit, LoadRecords, NewIncarnation, Send
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.replication.io_runtime import FORWARD_S, IDLE_S, Replicator, outcome_of_forwarding
+from tests.support.nodes.core_steps import key_of
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, set_of, vector
 from tests.support.nodes.journals import packed_of
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.replication.core.test_records import key_of
 
 KEYS = {address: key_of(address) for address in (A, B, C)}
 

@@ -4,10 +4,11 @@ import pytest
 
 from common import ids
 from common.errors import StoreError
-from common.protocol.replication import ERASURE, REPEATED, Record
+from common.protocol.replication import ERASURE, REPEATED
 from nodes.storage.db import metadata_tables, schema
 from nodes.storage.value_types import KEY_S
 from tests.support.nodes.journals import claim_of_key, commit_own, packed_range, range_of
+from tests.support.storage.commits import PACKING, erasure_without_key, hide_files
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
 from tests.unit.nodes.storage.tiers import (
     SIZES,
@@ -24,18 +25,6 @@ from tests.unit.nodes.storage.tiers import (
 A, B, C, D, E = messages(5)
 TWIN = A._replace(id=E.id)  # a retry of A, which another replica has stored under its own id
 NEXT_DAY = A._replace(id=ids.first_id(1_000 * (BEGIN_S + KEY_S)))
-PACKING = SIZES._replace(unpacked_erasures=1, page_erasures=1)
-
-
-def erasure_without_key(message):
-    return Record(0, message.id, "", term=ERASURE)
-
-
-def hide_files(journal):
-    """Restart a journal without its files; returns it, and the files."""
-    files = dict(journal.tables.folder.files)
-    journal.tables.folder.files.clear()
-    return restarted(journal), files
 
 
 # Repeated ids

@@ -12,7 +12,7 @@ import pytest
 from common.errors import FatalError
 from nodes.storage.db import connections, locking_and_opening, segment_folder
 from nodes.storage.db.connections import BUSY_MS, Database, UnusableError, WriteAheadLog
-from tests.unit.nodes.storage.test_failures import sqlite_error
+from tests.support.storage.damage import sqlite_error
 
 
 @pytest.fixture

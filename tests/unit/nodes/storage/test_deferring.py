@@ -22,10 +22,9 @@ from nodes.storage.write import (
 )
 from nodes.storage.write.duplicate_screening import Suspects
 from tests.support.nodes.journals import commit_own
+from tests.support.storage.commits import cutoff, erasure_without_key, hide_files
 from tests.unit.nodes.storage.segments.entries import entry, id_of
 from tests.unit.nodes.storage.segments.journals import everything, messages
-from tests.unit.nodes.storage.test_commits import erasure_without_key, hide_files
-from tests.unit.nodes.storage.test_pending import cutoff
 from tests.unit.nodes.storage.tiers import check_settles_to, check_shows, holding, in_topic, keyed, sent
 
 A, B, C, D, E, F = messages(6)

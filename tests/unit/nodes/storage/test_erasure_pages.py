@@ -15,8 +15,8 @@ from nodes.storage.log import tombstones
 from nodes.storage.recovery.backups import incremental_file_updates
 from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own
+from tests.support.storage.commits import records
 from tests.unit.nodes.storage.segments.journals import TINY, everything, messages, sealing
-from tests.unit.nodes.storage.test_erasures import records
 
 SMALL_PAGES = TINY._replace(unpacked_erasures=7, page_erasures=7)
 

@@ -2,19 +2,12 @@
 
 import pytest
 
-from common.protocol.replication import Record
-from common.topics import key_prefix
 from nodes.storage.maintenance.throttling import BURST_IDS, HELD_S, QUIET_S, RewritePace
 from tests.support.nodes.journals import check_journal, commit_own
 from tests.support.nodes.memory import MemoryTables
+from tests.support.storage.commits import records
 from tests.unit.nodes.storage.segments.journals import TINY, everything, messages, sealed_ids, sealing
 from tests.unit.nodes.storage.tiers import journal_on
-
-
-def records(entries, topic="", *, keyed=False):
-    """Unnumbered records of some messages."""
-    keys = [f"{key_prefix(topic)}key-{entry.id}" * keyed for entry in entries]
-    return [Record.of(entry._replace(key=key, topic=topic), 0) for entry, key in zip(entries, keys, strict=True)]
 
 
 @pytest.mark.slow

@@ -18,6 +18,7 @@ from nodes.storage.migrations.embedded_engine_import import EMBEDDED
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import opened, packed_range
 from tests.support.nodes.memory import MemoryTables
+from tests.support.storage.damage import fail_commits, sqlite_error
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 from tests.unit.nodes.storage.tiers import holding, journal_on, restarted, sent
 
@@ -28,23 +29,6 @@ RESERVE_BYTES = 4_096
 @pytest.fixture(autouse=True)
 def _small_reserve(monkeypatch):
     monkeypatch.setattr(disk_reserve, "RESERVE_BYTES", RESERVE_BYTES)
-
-
-def sqlite_error(code):
-    error = sqlite3.OperationalError(f"error {code}")
-    error.sqlite_errorcode = code
-    return error
-
-
-def fail_commits(tables, code, is_failing=lambda: True):
-    execute = tables.connection.execute
-
-    def failing(statement, values=()):
-        if statement == "COMMIT" and is_failing():
-            raise sqlite_error(code)
-        return execute(statement, values)
-
-    tables.connection.execute = failing
 
 
 @pytest.mark.parametrize(

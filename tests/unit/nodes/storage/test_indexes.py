@@ -7,13 +7,11 @@ import math
 import random
 import re
 import shutil
-import zlib
 from collections import Counter, defaultdict
 from contextlib import closing, contextmanager, nullcontext
 from functools import partial
 
 import duckdb
-import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
@@ -61,6 +59,7 @@ from nodes.storage.value_types import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.nodes.runs import divided_sets
+from tests.support.storage.damage import as_in_0_3_0, index_of_format, patched
 from tests.unit.nodes.query.small_logs import Node, table_request
 from tests.unit.nodes.query.small_logs import message as new_message
 
@@ -315,28 +314,6 @@ async def surveyed(journal, request):
     return reply.messages, {name: (summary.messages, dict(summary.values)) for name, summary in reply.fields}
 
 
-@contextmanager
-def patched(owner, name, value):
-    """Replace an attribute within a block."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(owner, name, value)
-        yield
-
-
-def index_of_format(attributes):
-    """Within the block, the entries in the directory of an index have only so many attributes."""
-    serialised = stored_format.serialised
-
-    def shortened(parts):
-        *sections, directory, _ = serialised(parts)
-        directory = msgspec.msgpack.encode([entry[:attributes] for entry in msgspec.msgpack.decode(directory)])
-        trailer = stored_format.TRAILER.pack(len(directory), zlib.crc32(directory), stored_format.MAGIC)
-        return [*sections, directory, trailer]
-
-    return patched(stored_format, "serialised", shortened)
-
-
-as_in_0_3_0 = partial(index_of_format, 10)
 as_in_0_4_0 = partial(index_of_format, 12)
 as_in_0_5_0 = partial(index_of_format, 14)
 

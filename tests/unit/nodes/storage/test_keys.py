@@ -6,8 +6,8 @@ from common.protocol.replication import Record
 from nodes.storage.value_types import KEY_S, ClaimWithoutMessage, Range
 from nodes.storage.write import commit
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, expire, range_of
+from tests.support.storage.commits import new_journal
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
-from tests.unit.nodes.storage.test_topic_cutoffs import new_journal
 from tests.unit.nodes.storage.tiers import in_each_tier
 
 FIRST, SECOND, THIRD, FOURTH = messages(4)

@@ -12,9 +12,9 @@ from nodes.storage.log.writer import ChangedError
 from nodes.storage.segments import catalog
 from nodes.storage.value_types import HOUR_MS
 from nodes.storage.write import retention
-from nodes.storage.write.retention import record_of
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import check_journal, commit_own
+from tests.support.storage.commits import cutoff
 from tests.unit.nodes.storage.segments.journals import erase, everything
 from tests.unit.nodes.storage.tiers import (
     LAST_ID,
@@ -32,10 +32,6 @@ from tests.unit.nodes.storage.tiers import (
 HOUR = 497_000
 ALL = [Message(ids.first_id(HOUR * HOUR_MS + number * HOUR_MS // 2), f"text {number}") for number in range(6)]
 A, B, C, D, E, F = ALL  # two in each hour
-
-
-def cutoff(upto, last, *, origin=11, topic=""):
-    return record_of(0, origin, upto, last.id, topic)
 
 
 @pytest.fixture

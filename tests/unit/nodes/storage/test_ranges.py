@@ -24,6 +24,7 @@ from tests.support.nodes.journals import (
 )
 from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
 from tests.support.nodes.replicas import new_journal
+from tests.support.storage.commits import pull
 
 
 async def journal_of(*ranges):
@@ -31,14 +32,6 @@ async def journal_of(*ranges):
     journal = new_journal()
     for part in ranges:
         await journal.commit([part], None)
-    return journal
-
-
-async def pull(journal, source):
-    """Copy the records that a journal lacks."""
-    for origin, upto in source.tables.vector.items():
-        while (after := journal.tables.vector.get(origin, 0)) < upto:
-            await journal.commit([await source.load(origin, after, upto)], None)
     return journal
 
 

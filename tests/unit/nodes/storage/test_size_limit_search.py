@@ -14,8 +14,8 @@ from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own, messages_in, range_of
 from tests.support.nodes.replicas import new_journal
 from tests.support.selection.cases import quick_only
+from tests.support.storage.merge_plans import listing
 from tests.unit.nodes.storage.segments.entries import entry, id_of
-from tests.unit.nodes.storage.segments.test_merge_planner import listing
 
 START_MS = 1_700_000_000_000
 

@@ -12,9 +12,9 @@ from nodes.storage.value_types import HOUR_MS, Retention, SegmentLimits, TopicSi
 from nodes.storage.write import retention
 from tests.support.nodes.journals import ORIGIN, commit_own, expire, opened, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.storage.commits import new_journal
 from tests.unit.nodes.storage.segments.entries import entry
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
-from tests.unit.nodes.storage.test_topic_cutoffs import new_journal
 from tests.unit.nodes.storage.tiers import in_rows_and_files
 
 TOPICS = 3 * ["app"] + 4 * [""] + 3 * ["_alerts"]

@@ -1,7 +1,6 @@
 """A cut-off removes only the messages of its topic, wherever they are and whenever they arrive."""
 
 import itertools
-import secrets
 import sqlite3
 from contextlib import closing
 
@@ -11,21 +10,13 @@ from common.ids import new_id
 from common.protocol.log_message import Message
 from common.protocol.replication import Record
 from common.topics import key_prefix
-from nodes.storage.value_types import Range, SegmentLimits
+from nodes.storage.value_types import Range
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, opened, range_of
-from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal
-from tests.unit.nodes.storage.test_ranges import pull
+from tests.support.nodes.memory import MemoryJournal
+from tests.support.storage.commits import new_journal, pull
 
 TOPICS = ("", "audit", "debug")
-
-
-def new_journal(tier="rows"):
-    """A journal that stores three messages of one topic in rows, a block or a file."""
-    kind = SealingJournal if tier == "files" else MemoryJournal
-    journal = kind(MemoryTables(), lambda: secrets.randbits(62) | 1, sizes=SegmentLimits(block_rows=3))
-    journal.maintenance.sealing = tier == "blocks"
-    return journal
 
 
 def batches():

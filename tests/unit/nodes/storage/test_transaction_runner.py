@@ -21,10 +21,10 @@ from nodes.storage.read import lookups, replication_ranges
 from nodes.storage.value_types import KEY_S
 from tests.support.nodes.entries import bare
 from tests.support.nodes.memory import MemoryTables
+from tests.support.storage.commits import PACKING
+from tests.support.storage.damage import fail_commits, sqlite_error
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
-from tests.unit.nodes.storage.test_commits import PACKING
-from tests.unit.nodes.storage.test_failures import fail_commits, sqlite_error
 from tests.unit.nodes.storage.tiers import holding, journal_on, keyed, restarted, sent
 
 A, B, C, D = messages(4)

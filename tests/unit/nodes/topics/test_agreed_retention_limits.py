@@ -1,10 +1,7 @@
 """Tests of nodes.topics.agreed_retention_limits, and of the retention and the report that depend on it."""
 
 import asyncio
-import contextlib
 import random
-from itertools import starmap
-from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import msgspec
@@ -15,15 +12,10 @@ from common.cluster.host_roster import Roster
 from common.cluster.topic_metrics import topic_metrics
 from common.config import TopicSettings
 from common.config.data_folder_lookup import CONFIG, EARLIER_LIMITS
-from common.errors import StoreError, TimedOutError
+from common.errors import StoreError
 from common.protocol.admin import (
-    HEALTH,
     AbsentHost,
-    ConfirmedLimit,
-    ConfirmLimits,
-    Excess,
     FindExcess,
-    Health,
 )
 from common.protocol.log_message import Message
 from common.protocol.replication import InSyncSet, Member
@@ -38,97 +30,12 @@ from nodes.topics.remembered_host_settings import KnownHost
 from scripts.launcher import lock_and_config_files
 from scripts.serve.migrations.earlier_limits import keep_earlier_limits
 from tests.support.nodes.journals import commit_own, range_of
-from tests.support.nodes.replicas import new_journal
+from tests.support.nodes.retention_nodes import Cluster
 from tests.support.virtual_time import in_virtual_time
 
 DEFAULT, AUDIT = TopicSettings(retention_days=7), TopicSettings(retention_days=400, retention_gb=5)
 OWN = {"": DEFAULT, "audit": AUDIT}
 KEEP = TopicSettings()
-
-
-class Cluster:
-    """The node `a:1` and what it sees of its peer `b:1`; it stands in for the replicator, network and sealing gate."""
-
-    sealing_peers = frozenset()
-
-    def __init__(self, own, peer):
-        self.peers, self.calls, self.journal = ["b:1"], 0, new_journal()
-        replica = SimpleNamespace(own="a:1", pending={})
-        self.core = SimpleNamespace(replica=replica, why_not_writable=str)
-        self.agreement, self._incarnation = Agreement(own, self, self, self.peers, self.journal), 0
-        self.retention, self.peer_excess = None, ids.last_id(ids.HIGHEST_MS)
-        self.measuring_s = 0
-        self.start_peer(peer)
-
-    @property
-    def is_off(self):
-        return not self.journal.maintenance.sealing
-
-    def start_peer(self, answer):
-        """A new process of the peer joins. It has some topics, or answers with a failure, or with None not at all."""
-        self._answer, self._incarnation = answer, self._incarnation + 1
-        self.core.in_sync = InSyncSet(1, (Member("a:1", 1, 1, True), Member("b:1", self._incarnation, 1, True)))
-
-    def stop_peer(self):
-        self.core.in_sync = InSyncSet(2, self.core.in_sync.members[:1])
-
-    def kill_peer(self):
-        self._answer = None
-        self.stop_peer()
-
-    def restart(self, own):
-        """Start the node again with other settings."""
-        self.agreement = Agreement(own, self, self, self.peers, self.journal)
-
-    async def confirm(self, *limits, host="b:1"):
-        return await self.agreement.confirm(ConfirmLimits(host=host, limits=tuple(starmap(ConfirmedLimit, limits))))
-
-    async def call(self, address, request, **_timeout):
-        if isinstance(request, FindExcess):
-            await asyncio.sleep(self.measuring_s)
-            return Excess(until=self.peer_excess) if isinstance(self.peer_excess, str) else self.peer_excess
-        if request.name == HEALTH:
-            return Health(ids.now_ms()).result()
-        self.calls += 1
-        if self._answer is None:
-            raise TimedOutError(address, "no answer")
-        if not isinstance(self._answer, dict):
-            return self._answer
-        return Agreement(self._answer, self, self, [], self.journal).answer()
-
-    async def until(self, condition):
-        while not condition():
-            await asyncio.sleep(0.001)
-
-    until_membership = until
-
-    async def wait_until_stable(self, _versions):
-        pass
-
-    async def append(self, records):
-        await commit_own(self.journal, records)
-        return SimpleNamespace(reason="")
-
-    async def store(self, topic, count, age_ms=0):
-        entries = [
-            Message(ids.first_id(ids.now_ms() - age_ms)[:24] + ids.new_id()[24:], "x" * 880) for _ in range(count)
-        ]
-        await commit_own(self.journal, range_of([entry._replace(topic=topic) for entry in entries]).records)
-
-    def count(self, topic):
-        return self.journal.tables.query("SELECT topic FROM messages").count((topic,))
-
-    @contextlib.asynccontextmanager
-    async def running(self, pause_s=60, limit_s=30):
-        self.retention = retention.RetentionJob(self.journal, self, self, self.agreement, self)
-        task = asyncio.create_task(self.retention.run(pause_s=pause_s))
-        try:
-            async with asyncio.timeout(limit_s):
-                yield
-        finally:
-            task.cancel()
-            await asyncio.wait([task])
-        assert task.cancelled()
 
 
 @pytest.mark.parametrize(

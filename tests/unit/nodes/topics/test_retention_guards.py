@@ -13,10 +13,9 @@ from nodes.handlers.erasure import ErasureHandler, topic_refusal
 from nodes.storage.write.retention import record_of
 from nodes.topics.retention import EXPIRE_S, RetentionJob
 from nodes.topics.safe_retention_clock import READINGS
+from tests.support.nodes import erasure_node
+from tests.support.nodes.retention_nodes import IDS, Cluster, Node
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.handlers import test_erasure
-from tests.unit.nodes.topics.test_agreed_retention_limits import Cluster
-from tests.unit.nodes.topics.test_retention_rounds import IDS, Node
 
 DAY_MS = 86_400_000
 NOW_MS = 20_000 * DAY_MS
@@ -67,7 +66,7 @@ async def test_a_decision_is_dropped_if_its_premises_change_while_it_waits_for_c
 @pytest.mark.parametrize("is_declared", [True, False])
 async def test_one_protected_topic_among_erasable_ones_forbids_an_erasure(protected, is_declared):
     erasable = {topic: TopicSettings(erasable=True) for topic in "abc" if topic != protected}
-    agreement = test_erasure.agreement_of()
+    agreement = erasure_node.agreement_of()
     agreement.settings.return_value = erasable | ({protected: TopicSettings(erasable=False)} if is_declared else {})
 
     assert await topic_refusal(["", *erasable], agreement) is None
@@ -76,8 +75,8 @@ async def test_one_protected_topic_among_erasable_ones_forbids_an_erasure(protec
 
 @pytest.mark.parametrize("topic", ["_own", "", "own", "my_own"])
 async def test_only_an_internal_topic_is_forgotten(topic):
-    node = test_erasure.Node({IDS[0]: topic})
-    await ErasureHandler(node, node, node, test_erasure.agreement_of()).forget(Forget(topic=topic, position=""))
+    node = erasure_node.Node({IDS[0]: topic})
+    await ErasureHandler(node, node, node, erasure_node.agreement_of()).forget(Forget(topic=topic, position=""))
     assert ([[IDS[0]]] if topic == "_own" else []) == node.commits
 
 

@@ -1,8 +1,6 @@
 """The rounds of nodes.topics.retention at one node, whose journal and peers give prepared answers."""
 
 import asyncio
-import contextlib
-from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -10,80 +8,16 @@ import pytest
 from common import ids
 from common.config import TopicSettings
 from common.errors import PeerError, StoreError
-from common.protocol.admin import Excess, FindExcess
+from common.protocol.admin import FindExcess
 from common.protocol.replication import InSyncSet, Member
-from nodes.storage.maintenance.job_interface import ChangeSignal
 from nodes.storage.value_types import Usage
 from nodes.storage.write.retention import record_of
 from nodes.topics import retention
 from nodes.topics.retention import GB, KEY_BYTES, QUIET_S, RETRY_S, WAIT_S, RetentionJob, expire
+from tests.support.nodes.retention_nodes import IDS, MB, Node
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.storage.segments.journals import messages
 
-IDS = [message.id for message in messages(4)]
-MB = 1_000_000
 STEP = MB  # A round is due after a quarter of a segment, and the segments here have 4 MB.
-
-
-class Node:
-    """Stands in for all that a RetentionJob uses. The topic `app` has a limit of 100 MB.
-
-    Attributes:
-        excess: by address, the id up to which a node finds an excess, or the error with which it fails.
-        removed_until: the bound of each removal that the job has planned.
-    """
-
-    def __init__(self, own="", **peers):
-        self.excess = {"own": own, **peers}
-        self.removed_until = []
-        self.usage = Usage(100 * MB, 0, 4 * MB)
-        self.limits = TopicSettings(retention_gb=100 * MB / GB)
-        self.gate = SimpleNamespace(is_off=False, sealing_peers=frozenset())
-        self.core = SimpleNamespace(replica=SimpleNamespace(own="own", pending={}), why_not_writable=lambda: "")
-        self.core.in_sync = InSyncSet(1, tuple(Member(address, 1, 1, listed=True) for address in self.excess))
-        self.journal = SimpleNamespace(
-            changes=ChangeSignal(),
-            last_arrival=lambda: 0,
-            maintenance=AsyncMock(),
-            usages=AsyncMock(side_effect=lambda _topics: {"app": self.usage}),
-            find_excess=AsyncMock(side_effect=lambda *_, **__: self.excess["own"]),
-            plan_cutoffs=AsyncMock(side_effect=lambda until, **_: self.removed_until.append(until)),
-        )
-        self.ask_members = AsyncMock()
-        self.topics = {"app": self.limits}
-        self.peers = []
-        self.job = RetentionJob(self.journal, self, self, self, self.gate, now_ms=lambda: 0)
-
-    def is_lone(self):
-        return False
-
-    def of_topic(self, _topic):
-        return self.limits
-
-    async def until(self, condition):
-        while not condition():
-            await asyncio.sleep(0.1)
-
-    async def call(self, peer, _request, **_):
-        if isinstance(self.excess[peer], Exception):
-            raise self.excess[peer]
-        return Excess(until=self.excess[peer])
-
-    def grow_to(self, stored_bytes):
-        self.usage = self.usage._replace(stored_bytes=stored_bytes)
-        self.journal.changes.note()
-
-    @contextlib.asynccontextmanager
-    async def running(self):
-        """Run the job; the block begins after its first round."""
-        task = asyncio.create_task(self.job.run())
-        await asyncio.sleep(0.5)
-        try:
-            yield
-        finally:
-            task.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await task
 
 
 @pytest.mark.parametrize("order", [(0, 1, 2), (1, 0, 2), (2, 1, 0)])

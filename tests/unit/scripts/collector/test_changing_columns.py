@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tests.unit.scripts.collector.test_reread_handover import host  # noqa: F401 (a fixture)
+from tests.support.scripts.reread_handover import host  # noqa: F401 (a fixture)
 
 YESTERDAY = time.strftime("%Y-%m-%d", time.gmtime(time.time() - 86_400))
 TIME = f"{YESTERDAY} 08:00:00"

@@ -19,12 +19,12 @@ from scripts.light_cli.program import main as light_main
 from scripts.machine.files_programs_systemd import SOURCES
 from tests.support.commands import threefold
 from tests.support.facade import MemorySystem
+from tests.support.scripts import setup_machine
+from tests.support.scripts.setup_machine import ALONE, ORDERS, RSYSLOG, SNAP, VISITS, run, toml
 from tests.support.servers import serving_http
 from tests.unit.scripts.collector.fakes import MemoryState
-from tests.unit.scripts.installer import test_setup
-from tests.unit.scripts.installer.test_setup import ALONE, ORDERS, RSYSLOG, SNAP, VISITS, run, toml
 
-machine = test_setup.machine
+machine = setup_machine.machine
 REDIS = "/var/log/redis/redis-server.log"
 MAIL = "/var/log/mail.log"
 CONFIG = {"/etc/rsyslog.conf": f"mail.* -{MAIL}"}

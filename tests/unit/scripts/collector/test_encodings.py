@@ -6,8 +6,8 @@ import tomllib
 import pytest
 
 from scripts.client import RefusedError
+from tests.support.scripts.reread_handover import host  # noqa: F401
 from tests.support.sources import listed
-from tests.unit.scripts.collector.test_reread_handover import host  # noqa: F401
 
 TEXTS = {"gbk": "数据库连接失败", "shift_jis": "接続に失敗した表", "cp1251": "Ошибка подключения"}
 TIME = "2025-11-24T08:00:00Z"

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from scripts.collector import delivery
-from tests.unit.scripts.collector.test_reread_handover import host  # noqa: F401
+from tests.support.scripts.reread_handover import host  # noqa: F401
 
 RECORDS = [
     {"time": f"2025-11-24T08:00:{n:02}.000Z", "level": level, "msg": f'paid "{{{n}"', "cart": {"items": [n]}}

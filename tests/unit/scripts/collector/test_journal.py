@@ -4,20 +4,20 @@ import base64
 import random
 import threading
 import time
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
 from facade.ingest.encoding.message_maker import MessageMaker
-from scripts.client import UnavailableError
 from scripts.collector import delivery, journal_reader, journal_source
 from scripts.collector.problem_reports import Reports
 from scripts.collector.source_interface import ENTRY_OVERHEAD, Batch
 from scripts.collector.state import State
+from tests.support.scripts.journal_collector import collect
 from tests.support.waiting import ManualClock
 from tests.unit.scripts.collector.fakes import MemoryState
-from tests.unit.scripts.collector.journals import NOW_US, ListedJournal, entry_at
+from tests.unit.scripts.collector.journals import NOW_US, entry_at
 
 PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\nValueError: no'
 JAVA = "java.lang.IllegalStateException: no\n\tat a.B.c(B.java:1)\nCaused by: java.io.IOException\n\t... 3 more"
@@ -26,27 +26,6 @@ FRAME = "\tat a.B.c(B.java:1)"
 
 def printed(text, **fields):
     return {"MESSAGE": text, "_STREAM_ID": "a", "__REALTIME_TIMESTAMP": str(NOW_US)} | fields
-
-
-def collect(machine, entries, requests=100, oldest=0, **options):
-    """Run a collector, and kill it after some requests. True if it has stored everything."""
-
-    def thread(target, args, **_):
-        return SimpleNamespace(start=lambda: target(*args), is_alive=lambda: False)
-
-    with closing(State(machine.logs / "state")) as state, pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
-        patch.setattr(
-            journal_source, "Journalctl", lambda *_: ListedJournal(machine.logs / "system.journal", entries, oldest)
-        )
-        patch.setattr(journal_source, "threading", SimpleNamespace(Thread=thread, Event=threading.Event))
-        wanted, reports = {str(machine.logs): journal_source.JournalOptions(**options)}, Reports(state)
-        journals = stack.enter_context(journal_source.open_journals(wanted, state, reports, follows=False))
-        sender = delivery.Delivery({"journal": journals, "reports": reports}, state, reports, "")
-        with suppress(UnavailableError):
-            for _ in range(requests):
-                sender.step(machine.post)  # as in the collector's loop, a step may come before the next poll
-                sender.poll()
-        return sender.is_drained()
 
 
 def reports(machine):

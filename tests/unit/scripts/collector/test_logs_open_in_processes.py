@@ -7,10 +7,10 @@ import pytest
 from scripts.collector.discovery.logs_open_in_processes import find_open_logs
 from scripts.machine.files_programs_systemd import Machine
 from scripts.machine.service_installation import TEMPORARY
-from tests.unit.scripts.installer import test_setup
-from tests.unit.scripts.installer.test_setup import run
+from tests.support.scripts import setup_machine
+from tests.support.scripts.setup_machine import run
 
-machine = test_setup.machine
+machine = setup_machine.machine
 DATED = "2025-11-24 08:00:00 ERROR no cart\n"
 APPEND = os.O_WRONLY | os.O_APPEND
 

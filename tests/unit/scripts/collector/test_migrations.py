@@ -10,9 +10,9 @@ from scripts.client import RefusedError
 from scripts.collector.known_file_streams import Catalog
 from scripts.collector.migrations.saved_values import changes_for
 from scripts.collector.state import State
+from tests.support.scripts.journal_collector import collect
 from tests.unit.scripts.collector.fakes import MemoryState
 from tests.unit.scripts.collector.journals import NOW_US, entry_at
-from tests.unit.scripts.collector.test_journal import collect
 
 
 def save(machine, values):

@@ -5,8 +5,11 @@ import shlex
 import pytest
 
 from scripts.collector import source_settings
+from tests.support.scripts.reread_handover import (
+    host,  # noqa: F401
+    lines,
+)
 from tests.support.sources import listed
-from tests.unit.scripts.collector.test_reread_handover import host, lines  # noqa: F401
 
 SHOP = ["04/11/2025 08:00:01 | E | ann | card declined", "04/11/2025 08:00:02 | I | ann | private"]
 

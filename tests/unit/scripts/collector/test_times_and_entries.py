@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.unit.facade.ingest.mechanisms.test_ambiguous_times import at, log_of, ns, stored_times
+from tests.support.facades.ambiguous_times import at, log_of, ns, stored_times
 
 YESTERDAY = time.strftime("%Y-%m-%d", time.gmtime(time.time() - 86_400))
 

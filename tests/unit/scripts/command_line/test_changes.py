@@ -2,33 +2,17 @@
 
 import json
 
-import pytest
 import urllib3
 
 from scripts.client import Client
-from tests.support.changes import lines, moment, ndjson
+from tests.support.changes import moment
 from tests.support.commands import threefold
-from tests.support.facade import MemorySystem
-from tests.support.servers import serving_http
+from tests.support.scripts import changes_server
+from tests.support.scripts.changes_server import RANGE
 
-RANGE = {"since": moment(0), "until": moment(120)}
+url = changes_server.url  # a fixture
+
 FLAGS = ("--since", RANGE["since"], "--until", RANGE["until"])
-
-
-@pytest.fixture(scope="module")
-def url():
-    """The shop stalls, so the share of the steady wiki grows."""
-    records = lines("wiki", "page served", range(-300, 120, 10))
-    records += lines('sh"op\t[red]', "basket shown", [*range(-300, 0), *range(0, 120, 10)])
-    records += lines("wiki", "import started", [-100]) + lines("wiki", "disk full", [-95], level="error")
-    records += lines("nginx", "request", [500], method="GET", path="/cart", status=502, PRIORITY="6")
-    system = MemorySystem()
-    with serving_http(system.http().app, scheduler=system.scheduler) as server:
-        address = f"http://{server.address}"
-        urllib3.request(
-            "POST", f"{address}/v1/ingest", body=ndjson(records), headers={"Content-Type": "application/x-ndjson"}
-        )
-        yield address
 
 
 def test_the_command_names_the_stalled_service_and_no_bystander(url):

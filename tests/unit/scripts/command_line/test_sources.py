@@ -5,26 +5,15 @@ import time
 import tomllib
 from urllib.request import urlopen
 
-import pytest
-
 from scripts.client import Client
 from tests.support.commands import objects, threefold
 from tests.support.facade import MemorySystem
 from tests.support.filtering import collect_body
+from tests.support.scripts import sources_server
+from tests.support.scripts.sources_server import LINE
 from tests.support.servers import serving_http
 
-SERVICE = "shop\n[storage]\t\u202e'"
-LINE = "04/11/2025 08:00:00 | E | ann | card declined"
-
-
-@pytest.fixture(scope="module")
-def url():
-    system = MemorySystem()
-    with serving_http(system.http().app, scheduler=system.scheduler) as server:
-        with Client(address := f"http://{server.address}") as client:
-            client.send("hello", service="cron-job")
-            client.send(LINE, service=SERVICE)
-        yield address
+url = sources_server.url  # a fixture
 
 
 def test_the_command_prints_a_table_and_then_toml_whatever_a_service_is_called(url):

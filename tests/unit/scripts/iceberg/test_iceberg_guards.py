@@ -14,11 +14,10 @@ from common.errors import FatalError
 from scripts.iceberg import commits, data_files, small_file_compaction, snapshot_expiry, snapshot_retention
 from scripts.iceberg.maintenance import KEEP_PROPERTY, Maintenance
 from scripts.iceberg.table_writer import TableWriter
-from tests.support.lake import Node, message
-from tests.unit.scripts.iceberg import test_iceberg_maintenance
-from tests.unit.scripts.iceberg.test_iceberg_maintenance import export_beside
+from tests.support import lake as lakes
+from tests.support.lake import Node, export_beside, message
 
-lake, clock = test_iceberg_maintenance.lake, test_iceberg_maintenance.clock
+lake, clock = lakes.lake, lakes.clock
 FIVE_DAYS_MS = 5 * 86_400_000
 
 

@@ -8,33 +8,20 @@ import pytest
 from pyiceberg.io.pyarrow import PyArrowFileIO
 
 from scripts.iceberg import export_command, small_file_compaction, snapshot_expiry
-from scripts.iceberg.exporter import IcebergExporter
 from scripts.iceberg.maintenance import Maintenance
-from tests.support.lake import Clock, Node, follow, local_lake, message
+from tests.support import lake as lakes
+from tests.support.lake import Node, export_beside, follow, message
+
+clock, lake = lakes.clock, lakes.lake  # fixtures
 
 AT_ONCE = ("--maintain", "--keep-snapshots", "0s")
 HOUR_S = 3_600
-
-
-@pytest.fixture
-def lake(tmp_path, monkeypatch):
-    with local_lake(tmp_path, monkeypatch) as lake:
-        yield lake
-
-
-@pytest.fixture
-def clock(monkeypatch):
-    return Clock(monkeypatch)
 
 
 def export_each(lake, node, texts):
     for text in texts:
         node.add(message(text))
         lake.export(node)
-
-
-def export_beside(lake, node):
-    IcebergExporter(node.client(), lake.table(), None, print, int).catch_up()
 
 
 def maintain_beside(lake):

@@ -5,29 +5,24 @@ import itertools
 import os
 import socket
 import ssl
-import threading
 import time
 import tomllib
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from types import SimpleNamespace
-from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 
 import msgspec
 import pytest
 from click.testing import CliRunner
 
-from common import VERSION, hostport
+from common import hostport
 from common.cluster.host_roster import Roster, https_address, https_url, ports_of, write_roster
 from common.errors import FatalError
 from common.protocol.cluster_identity import Profile
 from common.protocol.roster_exchange import HostEntry
 from common.security import certificate_authority
 from common.security.join_codes import FOLDER, KEPT_S, LONGEST_S, Invitation, InvitationStore, content_digest
-from common.security.tokens import Scope, Tokens
-from facade.api.handler_dependencies import ClusterHttps
-from facade.auth.access import Access
-from facade.auth.cluster_token_sync import ClusterTokens
+from common.security.tokens import Scope
 from facade.invitations import routes
 from facade.invitations.handler_dependencies import WRONG_CODES
 from facade.server.host_certificate import HostCertificate
@@ -47,189 +42,28 @@ from scripts.installer.invitations import (
     shared_settings,
     sync_progress,
 )
-from scripts.installer.invitations.config_editing import edited
 from scripts.installer.invitations.shared_settings import VARIABLES
 from scripts.installer.join_requests import Inviter
 from scripts.installer.setup_join import PROGRESS, Enrollment
 from scripts.installer.unit_templates import template
 from scripts.light_cli.program import main as light_main
-from scripts.machine import service_installation
 from scripts.machine.files_programs_systemd import SETTINGS, UNITS, SetupError
-from scripts.shared import local_systemd_service
-from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, DATA, NOTIFY_URL, SECRETS, UNIT, LocalHost
-from tests.support.facade import MemorySystem
-from tests.unit.scripts.installer.test_setup import IN_OPT, FakeMachine
+from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, DATA, SECRETS, UNIT, LocalHost
+from tests.support.scripts import invited_hosts
+from tests.support.scripts.invited_hosts import (
+    ADDRESS,
+    AS_HOST,
+    FIRST,
+    NETWORK,
+    PORT,
+    SECOND,
+    SET_UP,
+    Killed,
+)
 
-NETWORK = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}"  # It stands for a real one, in this process only.
-FIRST = f"{NETWORK}.1"
-SECOND = f"{NETWORK}.2"
-PORT = 8_100
-ADDRESS = f"{FIRST}:{PORT}"
+site = invited_hosts.site  # a fixture
+
 DEAD = f"{NETWORK}.9:{PORT}"
-AS_HOST = f"--host {SECOND}"
-SET_UP = {
-    f"{UNITS}/{UNIT}": template(UNIT),
-    f"{UNITS}/{BACKUP_UNIT}": template(BACKUP_UNIT),
-    "/backups/threefold/journal.sqlite": "",
-    CONFIG: f'# a comment\n[notify.ops]\nkind = "slack"\nurl_file = "{NOTIFY_URL}"\n',
-    NOTIFY_URL: "SECRET-url\n",
-    ADMIN_TOKEN: "SECRET-admin\n",
-    ADDED_RULES: "new-errors\nfailed-requests\ncollectors\nlog-backup\ndigest\n",
-    f"{SECRETS}/cluster.secret": "SECRET-cluster\n",
-    f"{SECRETS}/tokens.toml": "# tokens\n",
-    collector_service.ENVIRONMENT: f"FACADE_URL=http://127.0.0.1:{PORT}\nFACADE_TOKEN=SECRET-write\n",
-}
-
-
-class Killed(BaseException):
-    """No handler of the program catches it."""
-
-
-class HostMachine(FakeMachine):
-    """Also imitates the start of a host, and a kill before its `fatal_change`-th change."""
-
-    fatal_change = 0
-
-    def __init__(self, root):
-        super().__init__(root)
-        nodes = [ports_of(f"{name}:{PORT}").node for name in (FIRST, SECOND)]
-        self.nodes = [
-            {"address": node, "version": VERSION, "listed": True, "in_sync": nodes, "journal_bytes": 5}
-            for node in nodes
-        ]
-        self.client.cluster.return_value = {"logging_nodes": self.nodes, "safe": False, "reason": "two hosts"}
-
-    def write(self, *arguments, **options):
-        self._count_change()
-        super().write(*arguments, **options)
-
-    def run(self, *words, **options):
-        if words[1] not in ("cat", "show"):
-            self._count_change()
-        if words[1] in ("restart", "enable") and words[-1] == UNIT:
-            self.serve()
-        return "" if "--property=Environment" in words else super().run(*words, **options)
-
-    def serve(self, *peers):
-        address = f"{LocalHost(self, '').flags.get('host', '127.0.0.1')}:{PORT}"
-        settings = tomllib.loads(self.read(CONFIG))
-        changes = {("serve", "host"): address, ("security", "tokens"): "tokens.toml"}
-        changes["facade", "address"] = settings.get("facade", {}).get("address", address)
-        write_roster(self.path(DATA), Roster(address).merged(map(HostEntry, (address, *peers))))
-        self.path(f"{DATA}/serve.toml").write_text(edited(self.read(CONFIG), changes))
-
-    def _count_change(self):
-        self.fatal_change -= 1
-        if self.fatal_change == 0:
-            raise Killed
-
-
-class Handler(WSGIRequestHandler):
-    """Serves one request on a TLS connection."""
-
-    disable_nagle_algorithm = True
-
-    def get_environ(self):
-        return super().get_environ() | {"HTTPS": "on"}
-
-    def log_message(self, *_):
-        pass
-
-
-class Site:
-    """A host that is set up, and a new machine. `paths` are those that the host's server was asked for."""
-
-    def __init__(self, folder, stack):
-        self._folders = (folder / str(number) for number in itertools.count())
-        self._stack = stack
-        self.first = self.machine(SET_UP)
-        self.new = self.current = self.machine()
-        self.profile = Profile(name="-", settings={enable_cluster_https.CLUSTER_HTTPS: "false"})
-        self.paths = []
-
-    def machine(self, files=None):
-        machine = HostMachine(next(self._folders))
-        if files:
-            machine.add(files)
-            machine.serve()
-        return machine
-
-    def invite(self, arguments="host", exit_code=0, yes="--yes", address=f"--host {FIRST}"):
-        self.current = self.first
-        result = CliRunner().invoke(invite_command.main, f"{address} {yes} {arguments}", catch_exceptions=False)
-        assert exit_code == result.exit_code, result.output
-        return result.stderr if exit_code else result.stdout
-
-    def open(self, arguments="host"):
-        """Make the first invitation, and start the host's listeners."""
-        code = self.invite(arguments)
-        ca = certificate_authority.read_authority(self.first.path(SECRETS))
-        self.context = HostCertificate(ca, [FIRST]).context()
-        self.ports = self._stack.enter_context(ExitStack())
-        listeners = address_and_port_checks.listeners_of(ADDRESS, has_open_map=True)
-        listeners.remove(https_address(ADDRESS))
-        self.ports.enter_context(address_and_port_checks.listening(listeners))
-        self.tokens = Tokens(self.first.path(f"{SECRETS}/tokens.toml"))
-        server = self._stack.enter_context(WSGIServer(hostport.split(https_address(ADDRESS)), Handler))
-        thread = threading.Thread(target=self._serve, args=(server, ca.pem))
-        thread.start()
-        self._stack.callback(thread.join)
-        self._stack.callback(server.socket.shutdown, socket.SHUT_RDWR)
-        return code
-
-    def join(self, code, arguments=AS_HOST, exit_code=0):
-        self.current = self.new
-        result = CliRunner().invoke(setup.main, f"--join --yes {arguments}", input=code, catch_exceptions=False)
-        assert exit_code == result.exit_code, result.output
-        return result.output
-
-    def refusal(self, code, arguments=AS_HOST):
-        """The output of a join that must fail, and change nothing."""
-        before = self.new.files()
-        output = self.join(code, arguments, 1)
-        assert before == self.new.files()
-        return output
-
-    def _serve(self, server, ca_pem):
-        system = MemorySystem()
-        hosts = SimpleNamespace(folder=self.first.path(DATA), roster=Roster(ADDRESS).joined())
-        self.cluster = cluster = ClusterTokens(system.client, self.tokens, None, clock=lambda: system.now_s)
-        https = ClusterHttps(ca_pem, hosts)
-        app = system.http(access=Access(self.tokens), cluster_tokens=cluster, cluster_https=https).app
-
-        def respond(environ, start):
-            self.paths.append(environ["PATH_INFO"])
-            body = app(environ, start)
-            cluster.refresh()
-            return body
-
-        server.set_app(respond)
-        with closing(system.scheduler), suppress(OSError):
-            while True:
-                plain, sender = server.socket.accept()
-                with plain, suppress(OSError), self.context.wrap_socket(plain, server_side=True) as connection:
-                    server.finish_request(connection, sender)
-
-
-@pytest.fixture
-def site(tmp_path, monkeypatch):
-    monkeypatch.setattr("os.fsync", lambda _: None)
-    monkeypatch.setattr("socket.getfqdn", str)
-    monkeypatch.setattr(hostport, "is_loopback", lambda address: address.startswith("127.0.0.1:"))
-    monkeypatch.setattr(join_as_new_host, "LOOPBACK", f"{NETWORK}.3")
-    monkeypatch.setattr(service_installation, "running_installation", lambda: IN_OPT)
-    monkeypatch.setattr(enable_cluster_https, "profiles_of", lambda _machine, _host, roster: {roster.own: site.profile})
-    for module in (
-        "scripts.installer.host.setup_command",
-        "scripts.installer.invitations.invite_command",
-        "scripts.machine.files_programs_systemd",
-    ):
-        monkeypatch.setattr(f"{module}.Machine", lambda: site.current)
-    for module in (local_systemd_service, collector_service):
-        monkeypatch.setattr(module, "Client", lambda *_, **__: site.current.client)
-    with ExitStack() as stack:
-        site = Site(tmp_path, stack)
-        yield site
 
 
 def assert_is_open(machine):

@@ -27,12 +27,11 @@ from scripts.machine.files_programs_systemd import UNITS
 from scripts.serve.network_exposure import Exposure
 from scripts.serve.processes_config import host_settings
 from scripts.shared.local_systemd_service import CONFIG, DATA, SECRETS, UNIT, LocalHost
-from tests.unit.scripts.installer import test_invitations, test_secret_rotation
-from tests.unit.scripts.installer.test_invitations import FIRST, PORT, HostMachine
-from tests.unit.scripts.installer.test_secret_rotation import SHARED, assert_is_locked_out
+from tests.support.scripts import invited_hosts
+from tests.support.scripts.invited_hosts import FIRST, PORT, SHARED, HostMachine, assert_is_locked_out
 
-site = test_invitations.site
-two_hosts = test_secret_rotation.hosts
+site = invited_hosts.site
+two_hosts = invited_hosts.hosts
 
 SERVED = f"{DATA}/serve.toml"
 LOOPBACK = "127.0.0.1:5000"  # the default, which serve.toml leaves out

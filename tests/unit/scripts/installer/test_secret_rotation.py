@@ -7,14 +7,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 from common import ids
 from common.client import token_cache_file
 from common.cluster.host_roster import read_roster, write_roster
 from common.security import certificate_authority, tokens
 from common.security.join_codes import FOLDER, TOKEN_AUTHOR
-from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
+from common.security.tokens import TokenEntry, Tokens, digest_of
 from facade.invitations import routes
 from scripts.installer import collector_service
 from scripts.installer.invitation_codes import parse_code
@@ -22,154 +21,27 @@ from scripts.installer.invitations import untrust_replaced_ca
 from scripts.installer.invitations.config_editing import edited
 from scripts.installer.join_requests import Inviter
 from scripts.installer.secret_rotation import rotate_command
-from scripts.launcher import cluster_secret
-from scripts.machine.files_programs_systemd import SETTINGS, UNITS, SetupError
+from scripts.machine.files_programs_systemd import SETTINGS, SetupError
 from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, DATA, SECRETS, UNIT, LocalHost
-from tests.unit.scripts.installer.test_invitations import (  # noqa: F401 (a fixture)
+from tests.support.scripts import invited_hosts
+from tests.support.scripts.invited_hosts import (
     ADDRESS,
-    FIRST,
+    COPY,
+    IN_FILE,
+    INVITED,
     PORT,
     SECOND,
-    HostMachine,
+    SHARED,
+    TOKEN_FILE,
     Killed,
-    site,
+    accepts,
+    assert_is_locked_out,
+    collector_token,
+    entry_of,
+    site,  # noqa: F401 (a fixture)
 )
 
-TOKEN_FILE = f"{SECRETS}/tokens.toml"
-COPY = f"{DATA}/{token_cache_file.FILE}"
-SHARED = (ADMIN_TOKEN, f"{SECRETS}/cluster.secret", f"{SECRETS}/cluster-ca.pem", f"{SECRETS}/cluster-ca.key")
-IN_FILE = {"admin": "SECRET-admin", "collector-0a1b2c": "SECRET-write"}
-INVITED = {"collector-second-111111": "SECRET-second", "collector-stolen-222222": "SECRET-stolen"}
-OF_USERS = {"collector-web-202401": "SECRET-web", "admin-ann": "SECRET-ann"}  # Their names are near misses.
-OLD = (*IN_FILE.values(), *INVITED.values())
-
-
-def token_of(name, secret):
-    return Token(name, (Scope.ADMIN if name.startswith("admin") else Scope.WRITE,), digest_of(secret))
-
-
-def entry_of(name, secret, author="admin", **options):
-    return TokenEntry(token_of(name, secret), ids.new_id(), author, **options)
-
-
-def accepts(machine, secret):
-    """Whether a server that starts with this machine's files accepts a token."""
-    valid = Tokens(machine.path(TOKEN_FILE))
-    valid.apply(token_cache_file.load(machine.path(COPY)).values())
-    return valid.find(secret.strip()) is not None
-
-
-def collector_token(machine):
-    return collector_service.read_variables(machine)["FACADE_TOKEN"]
-
-
-class TwoHosts:
-    """Two hosts with the same secrets, whose servers keep the cluster's tokens in their copies."""
-
-    def __init__(self, invitations):
-        self.site = invitations
-        self.first = first = invitations.first
-        self.second = second = invitations.new
-        cluster_secret.write_secret(first.path(SECRETS))
-        tokens.write(first.path(TOKEN_FILE), list(itertools.starmap(token_of, IN_FILE.items())))
-        invitations.invite()
-        entries = [entry_of(*pair, TOKEN_AUTHOR) for pair in INVITED.items()]
-        token_cache_file.save(first.path(COPY), [*entries, *itertools.starmap(entry_of, OF_USERS.items())])
-
-        shutil.copytree(first.path("/"), second.path("/"), dirs_exist_ok=True)
-        second.write(f"{UNITS}/{UNIT}", first.read(f"{UNITS}/{UNIT}").replace(FIRST, SECOND))
-        collector_service.save_token(second, "SECRET-second")
-        first.serve(f"{SECOND}:{PORT}")
-        second.serve(ADDRESS)
-        for machine in (first, second):
-            self._imitate_tokens_api(machine)
-
-    def run(self, machine, arguments="--yes", typed="", exit_code=0):
-        self.site.current = machine
-        result = CliRunner().invoke(rotate_command.main, arguments, input=typed, catch_exceptions=False)
-        assert exit_code == result.exit_code, result.output
-        return result
-
-    def rotate(self, arguments="--yes"):
-        """Rotate on the first host, start its server, and return the code."""
-        code = self.run(self.first, arguments).stdout
-        self.site.open("collector")
-        return code
-
-    def join(self, code, exit_code=0):
-        return self.run(self.second, "--join --yes", code, exit_code).stderr
-
-    def refusal(self, code):
-        """The output of a join that must leave the secrets, and the host, alone."""
-        before = [self.second.read(name) for name in (*SHARED, TOKEN_FILE, COPY)]
-        self.second.commands.clear()
-        output = self.join(code, 1)
-        assert before == [self.second.read(name) for name in (*SHARED, TOKEN_FILE, COPY)]
-        assert f"systemctl stop {UNIT}" not in self.second.commands
-        return output
-
-    def _imitate_tokens_api(self, machine):
-        numbers = itertools.count()
-
-        def entries():
-            return list(token_cache_file.load(machine.path(COPY)).values())
-
-        def known():
-            return [*tokens.read(machine.path(TOKEN_FILE)), *(entry.token for entry in entries())]
-
-        def add(name, _scopes):
-            assert not any(token["name"] == name and token["state"] != "revoked" for token in listing()["tokens"])
-            secret = f"SECRET-new-{next(numbers)}"
-            author = next(token.name for token in known() if token.sha256 == digest_of(LocalHost(machine, "").token()))
-            token_cache_file.save(machine.path(COPY), [*entries(), entry_of(name, secret, author)])
-            return {"secret": secret}
-
-        def revoke(name):
-            named = [TokenEntry(token, ids.new_id(), "x", is_revoked=True) for token in known() if token.name == name]
-            token_cache_file.save(machine.path(COPY), [*entries(), *named])
-            return {}
-
-        def listing():
-            rows = dict.fromkeys(known(), ("file", None, None))
-            for entry in sorted(entries(), key=lambda entry: entry.is_revoked):
-                rows[entry.token] = ("revoked" if entry.is_revoked else "cluster", "today", entry.author)
-            columns = ("name", "scopes", "state", "changed", "changed_by")
-            values = ((token.name, list(token.scopes), *row) for token, row in rows.items())
-            return {"tokens": [dict(zip(columns, row, strict=True)) for row in values]}
-
-        machine.client.add_token = add
-        machine.client.revoke_token = revoke
-        machine.client.tokens = listing
-
-
-@pytest.fixture
-def hosts(site, monkeypatch):  # noqa: F811
-    run = HostMachine.run
-
-    def run_with_stop(machine, *words, **options):
-        output = run(machine, *words, **options)
-        if words[1:] == ("stop", UNIT):
-            machine.stopped_units.add(UNIT)
-        if words[1:] == ("start", UNIT):
-            machine.stopped_units.discard(UNIT)
-        return output
-
-    monkeypatch.setattr(HostMachine, "run", run_with_stop)
-    monkeypatch.setattr(rotate_command, "Machine", lambda: site.current)
-    return TwoHosts(site)
-
-
-def assert_is_locked_out(machine, old_files):
-    for name in SHARED:
-        assert old_files[name] != machine.read(name), name
-        assert machine.path(name).stat().st_mode & 0o077 == 0, name
-    assert [] == [secret for secret in OLD if accepts(machine, secret)]
-    assert accepts(machine, machine.read(ADMIN_TOKEN))
-    assert accepts(machine, collector_token(machine))
-    assert all(accepts(machine, secret) for secret in OF_USERS.values())
-    ca_pem = certificate_authority.read_authority(machine.path(SECRETS)).pem
-    assert ca_pem == machine.read(collector_service.CERTIFICATES)
-    assert not machine.stopped_units
+hosts = invited_hosts.hosts  # a fixture
 
 
 def test_both_hosts_get_the_same_new_secrets_and_refuse_the_old_ones(hosts):

@@ -25,10 +25,10 @@ from scripts.installer.invitations.shared_settings import IDENTITY_FILES, VARIAB
 from scripts.installer.join_requests import Inviter
 from scripts.machine.files_programs_systemd import SetupError
 from scripts.shared.local_systemd_service import CONFIG, DATA, NOTIFY_URL, SECRETS, UNIT, LocalHost
-from tests.unit.scripts.installer import test_invitations
-from tests.unit.scripts.installer.test_invitations import HostMachine, Killed
+from tests.support.scripts import invited_hosts
+from tests.support.scripts.invited_hosts import HostMachine, Killed
 
-site = test_invitations.site
+site = invited_hosts.site
 
 CLUSTER_SECRET = f"{SECRETS}/cluster.secret"
 PAGER_URL = f"{SECRETS}/pager-url"
@@ -144,7 +144,7 @@ def test_a_host_keeps_its_own_settings_and_its_identity(hosts):
     own = {("facade", "tls_cert"): "secrets/cert.pem", ("facade", "tls_key"): "key.pem", ("memory", "budget_mb"): 900}
     hosts.second.rewrite(CONFIG, edited(hosts.second.read(CONFIG), own))
     hosts.second.append(f"{SECRETS}/tokens.toml", "# only here\n")
-    hosts.second.write(test_invitations.ADMIN_TOKEN, "SECRET-other\n")
+    hosts.second.write(invited_hosts.ADMIN_TOKEN, "SECRET-other\n")
     hosts.second.serve()
     kept = (*IDENTITY_FILES, collector_service.SOURCES, collector_service.ENVIRONMENT)
     before = [hosts.second.read(name) for name in kept]

@@ -2,15 +2,12 @@
 
 import io
 import time
-import tomllib
 from unittest.mock import MagicMock
 from urllib.parse import parse_qsl
 
 import pytest
-from click.testing import CliRunner
 
 from common import config
-from scripts.client import Client
 from scripts.client.errors import Error
 from scripts.collector.source_settings import plan_of
 from scripts.installer import collector_service
@@ -21,102 +18,27 @@ from scripts.installer.migrations.backup_jobs import BACKUP_CRON_JOB
 from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8
 from scripts.installer.unit_templates import template
 from scripts.light_cli.program import main as light_main
-from scripts.machine import service_installation
-from scripts.machine.files_programs_systemd import UNITS, Machine, SetupError
-from scripts.machine.service_installation import PROGRAM, Installation
-from scripts.machine.setup_plan import LOCK, SetupPlan
+from scripts.machine.files_programs_systemd import UNITS
+from scripts.machine.service_installation import PROGRAM
+from scripts.machine.setup_plan import SetupPlan
 from scripts.shared import local_systemd_service
+from tests.support.scripts import setup_machine
+from tests.support.scripts.setup_machine import (
+    ALONE,
+    EVERYTHING,
+    IN_HOME,
+    LOG,
+    ORDERS,
+    RSYSLOG,
+    SNAP,
+    VISITS,
+    run,
+    toml,
+)
 
-HOOK = "https://chat.example/SECRET-hook"
-EVERYTHING = "--yes --notify slack --backup /mnt/disk"
-ALONE = "--yes --collector https://logs.example"
-IN_OPT = Installation(PROGRAM, "/usr/bin/python3", "/opt/threefold/lib", is_copyable=True)
-IN_HOME = IN_OPT._replace(program="/home/ann/venv/bin/threefold", packages="/home/ann/venv/lib")
-LOG = {f"{setup.DATA}/serve.toml": '[serve]\nhost = "127.0.0.1:7000"\n'}
-RSYSLOG = {"/run/systemd/units/invocation:rsyslog.service": ""}
-SNAP = "/var/snap/docker/common/var-lib-docker"
+machine = setup_machine.machine  # a fixture
+
 TRIAL = {"/root/.local/state/threefold-collect/state.sqlite": "positions"}
-
-
-class FakeMachine(Machine):
-    """Records the commands, and imitates what the setup needs of them."""
-
-    def __init__(self, root):
-        super().__init__(root)
-        self.commands = []
-        self.rules = []
-        self.notified = "ops"
-        self.journal = "the last lines"
-        self.dead_unit = None
-        self.stopped_units = set()
-        self.started_s = time.monotonic() + 3_600  # of the units, so by default after each edit
-        self.installation = IN_OPT
-        self.client = MagicMock(Client)
-        self.client.__enter__.return_value = self.client
-        self.client.__exit__.return_value = False
-        self.client.alerts = lambda: [{"name": name, "notify": [self.notified]} for name in self.rules]
-        self.add({"/run/systemd/system": "", PROGRAM: "", IN_HOME.program: "", "/var/log/nginx/access.log": ""})
-
-    def add(self, files):
-        for name, text in files.items():
-            self.write(name, text, 0o755)
-        for name in ["/", *self.glob("/**/")]:
-            self.path(name).chmod(0o755)
-
-    def files(self):
-        return {name: self.read(name) for name in self.glob("/**/*") if name != LOCK}
-
-    def is_root(self):
-        return True
-
-    def sleep(self, seconds):
-        pass
-
-    def run(self, *command, **_):
-        self.commands.append(" ".join(command))
-        match command[1:]:
-            case ("cat", unit):
-                if not self.has(f"{UNITS}/{unit}"):
-                    raise SetupError("no such unit")
-                return self.read(f"{UNITS}/{unit}")
-            case ("show", "--property=ExecMainStartTimestampMonotonic", *_):
-                return str(round(self.started_s * 1e6))
-            case ("show", "--property=ActiveState", _, unit):
-                return "inactive" if unit in self.stopped_units else "active"
-            case ("show", *_, unit):
-                return "auto-restart" if unit == self.dead_unit else "running"
-            case ("enable", _, setup.UNIT) if not self.has(setup.DATA + "/serve.toml"):
-                self.write(f"{setup.DATA}/serve.toml", '[serve]\nhost = "127.0.0.1:5000"\n')
-            case ("keys" | "tokens", *_):
-                self.write(f"{setup.SECRETS}/tokens.toml", "")
-                return f"SECRET-{len(self.commands)}"
-            case ("alerts", "add", name, *_):
-                self.rules.append(name)
-        return self.journal if command[0] == "journalctl" else ""
-
-
-@pytest.fixture
-def machine(tmp_path, monkeypatch):
-    machine = FakeMachine(tmp_path)
-    monkeypatch.delenv("FACADE_TOKEN", raising=False)
-    monkeypatch.setattr("os.fsync", lambda _: None)
-    monkeypatch.setattr("scripts.machine.files_programs_systemd.Machine", lambda: machine)
-    monkeypatch.setattr(setup, "Machine", lambda: machine)
-    monkeypatch.setattr(setup, "is_free", lambda address: not address.endswith(":6002"))
-    monkeypatch.setattr(service_installation, "running_installation", lambda: machine.installation)
-    for module in (local_systemd_service, collector_service):
-        monkeypatch.setattr(module, "Client", lambda *_, **__: machine.client)
-    return machine
-
-
-def run(arguments, code=0, typed=HOOK):
-    result = CliRunner().invoke(setup.main, arguments, input=f"{typed}\n", catch_exceptions=False)
-    assert code == result.exit_code, result.output
-    return result.output
-
-
-def toml(machine, name):
-    return tomllib.loads(machine.read(name))
 
 
 def test_a_new_host_gets_everything_and_its_secrets_stay_private(machine):
@@ -335,9 +257,7 @@ def test_each_line_has_one_source(machine, files, expected):
     assert [{"journal": True}, *expected, {"patterns": ["/var/log/nginx/*.log"]}] == sources
 
 
-ORDERS = "".join(f"2027-01-01 10:00:0{n},41{n} ERROR order {n} failed\n" for n in range(6))
 PINO = "".join(f'{{"time":17987616{n}0417,"msg":"paid"}}\n' for n in range(6))
-VISITS = "".join(f'[01/Jan/2027:10:00:0{n} +0000] "GET /{path}" 200\n' for n, path in enumerate("abcdef"))
 CHECKS = "".join(f'[01/Jan/2027:10:0{n}:00 +0000] "GET /health" 200\n' for n in range(9))
 BANNER = "".join(f"10:00:00 loading {name}\n" for name in "abcdef")
 

@@ -27,10 +27,10 @@ from scripts.machine.files_programs_systemd import UNITS, SetupError
 from scripts.machine.setup_plan import ERASE_LINE
 from scripts.recovery import last_restore_record
 from scripts.shared import local_systemd_service
-from tests.unit.scripts.installer import test_setup
-from tests.unit.scripts.installer.test_setup import ALONE, EVERYTHING, run
+from tests.support.scripts import setup_machine
+from tests.support.scripts.setup_machine import ALONE, EVERYTHING, run
 
-machine = test_setup.machine
+machine = setup_machine.machine
 
 BACKUP = "/mnt/disk/threefold"
 OWN, PEER = "127.0.0.1:5002", "10.0.0.2:5002"
@@ -276,7 +276,7 @@ def test_a_host_is_removed_only_after_it_has_left_its_cluster(installed):
 
 
 def test_a_dead_host_is_retired_under_the_name_that_it_has_logged(machine, capsys):
-    machine.add(test_setup.LOG)
+    machine.add(setup_machine.LOG)
     machine.client.alerts = lambda: [{"name": name, "by": ["@host"]} for name in ("collectors", "a-users-rule")]
     machine.client.read.side_effect = [[], [SimpleNamespace(fields={"collector.host": "logs-2"})]]
 

@@ -6,10 +6,10 @@ from scripts.client import Client
 from scripts.mcp_server.tools import Tools
 from tests.support.changes import moment
 from tests.support.commands import threefold
-from tests.unit.scripts.command_line import test_changes
-from tests.unit.scripts.command_line.test_changes import RANGE
+from tests.support.scripts import changes_server
+from tests.support.scripts.changes_server import RANGE
 
-url = test_changes.url  # a fixture
+url = changes_server.url  # a fixture
 
 
 def test_the_client_and_the_tool_agree(url):

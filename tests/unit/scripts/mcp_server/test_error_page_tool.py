@@ -6,9 +6,9 @@ import pytest
 
 from scripts.mcp_server.size_limited_results import RESULT_BYTES
 from scripts.mcp_server.tools import Tools
-from tests.unit.scripts import test_error_page
+from tests.support.scripts import error_server
 
-client = test_error_page.client  # a fixture
+client = error_server.client  # a fixture
 
 
 def test_an_agent_goes_from_the_open_errors_to_a_page(client):

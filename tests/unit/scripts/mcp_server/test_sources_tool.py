@@ -4,10 +4,10 @@ import json
 
 from scripts.client import Client
 from scripts.mcp_server.tools import Tools
-from tests.unit.scripts.command_line import test_sources
-from tests.unit.scripts.command_line.test_sources import SERVICE
+from tests.support.scripts import sources_server
+from tests.support.scripts.sources_server import SERVICE
 
-url = test_sources.url  # a fixture
+url = sources_server.url  # a fixture
 
 
 def test_the_client_and_the_tool_give_the_same_remedy(url):

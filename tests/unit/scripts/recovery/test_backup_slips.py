@@ -21,11 +21,11 @@ from nodes.storage.recovery import copying_journal_files, database_inspection, p
 from nodes.storage.recovery.backups import incremental_file_updates
 from tests.support.disks import unreadable
 from tests.support.nodes.journals import execute, packed_range, range_of
+from tests.support.scripts import backup_host
+from tests.support.scripts.backup_host import ENTRIES, Host, files_in, flip
 from tests.support.versions import unpack
-from tests.unit.scripts.recovery import test_backup
-from tests.unit.scripts.recovery.test_backup import ENTRIES, Host, files_in, flip
 
-host = test_backup.host
+host = backup_host.host
 slow = pytest.mark.slow
 
 

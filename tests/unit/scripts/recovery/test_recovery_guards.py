@@ -19,10 +19,10 @@ from scripts.launcher.local_cluster import Cluster
 from scripts.recovery import repairing
 from scripts.serve.data_folder_choice import choose_folder
 from tests.support.disks import unreadable
-from tests.unit.scripts.recovery import test_backup
-from tests.unit.scripts.recovery.test_backup import ENTRIES
+from tests.support.scripts import backup_host
+from tests.support.scripts.backup_host import ENTRIES
 
-host = test_backup.host
+host = backup_host.host
 LOSS = Loss("", 0, 1, 1, is_exact=True)
 incomplete = pytest.mark.parametrize(("kind", "finding"), [("losses", LOSS), ("doubts", "erasures may be lost")])
 

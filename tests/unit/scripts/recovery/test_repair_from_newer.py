@@ -10,10 +10,10 @@ from common.data_folder import copy_detection
 from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.write import retention
 from tests.support.nodes.journals import commit_own, execute, sealed_texts
-from tests.unit.scripts.recovery import test_backup
-from tests.unit.scripts.recovery.test_backup import ENTRIES, Host, files_in
+from tests.support.scripts import backup_host
+from tests.support.scripts.backup_host import ENTRIES, Host, files_in
 
-host = test_backup.host
+host = backup_host.host
 
 
 @contextmanager

@@ -1,33 +1,12 @@
 """What a comparison names in small examples without any randomness: eight customers in two regions."""
 
-import itertools
-
 import pytest
 
 from facade.analysis.compare import ranking
 from facade.analysis.compare.significance import Against, DimensionValue, ExpectedRise, FindingKind
 from facade.analysis.compare.statistics import MatchCounts
+from tests.support.facades.compare_causes import CUSTOMERS, USUAL, causes, failing, period, with_burst
 from tests.support.traffic import findings
-
-CUSTOMERS = "abcdefgh"
-USUAL = 0.05
-
-
-def period(rate=lambda _record: USUAL, *, size=lambda _record: 60, versions="12", change=lambda record: record):
-    """For each customer and version, `size` records of which the share `rate` are errors, spread evenly in time."""
-    timed = []
-    for number, (customer, version) in enumerate(itertools.product(CUSTOMERS, versions)):
-        record = change({"customer": customer, "region": "east" if customer < "e" else "west", "version": version})
-        errors = round(size(record) * rate(record))
-        failure = "502" if rate(record) > USUAL else "500"
-        for level, status, count in (("error", failure, errors), ("info", "200", size(record) - errors)):
-            outcome = record | {"level": level, "status": status}
-            timed += [((index + number * 0.618 % 1) / count, outcome) for index in range(count)]
-    return [record for _, record in sorted(timed, key=lambda pair: pair[0])]
-
-
-def failing(rate, **traits):
-    return lambda record: rate if traits.items() <= record.items() else USUAL
 
 
 def upgraded(record):
@@ -37,16 +16,6 @@ def upgraded(record):
 
 def with_text(record):
     return record | {"@pattern": "quota" if record["customer"] == "a" else "served"}
-
-
-def with_burst(records, customer, size):
-    error = next(record for record in records if (record["customer"], record["level"]) == (customer, "error"))
-    return [*records[:500], *[error] * size, *records[500:]]
-
-
-def causes(earlier, recent, against=Against.BOTH):
-    found = findings(earlier, recent, against)
-    return [" ".join(map("=".join, finding.group)) for finding in found if not finding.is_symptom]
 
 
 def test_a_customer_is_named_without_its_region_and_before_the_symptom():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.facade.analysis.compare.test_causes import USUAL, causes, failing, period, with_burst
+from tests.support.facades.compare_causes import USUAL, causes, failing, period, with_burst
 
 
 def rates(errors, by_customer, usual=USUAL, **traits):

@@ -11,7 +11,7 @@ from facade.client_disconnects import PEER
 from facade.ingest.api.abandoned_uploads import RESPONSE_BYTES, SMALLEST_BYTES, AbandonedUploads
 from facade.ingest.sending.repeated_requests import REMEMBER_S
 from tests.support.facade import ManualScheduler
-from tests.unit.facade.ingest.mechanisms.test_repeated_requests import GONE, WAITS, StubPeer
+from tests.support.facades.faulty_nodes import GONE, WAITS, StubPeer
 
 
 class Facade:

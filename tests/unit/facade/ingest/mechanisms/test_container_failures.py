@@ -12,8 +12,8 @@ import pytest
 
 from scripts.collector.container_exit_details import SAVE_S, ContainerFacts
 from scripts.command_line.commands.error_tracking.message_kind_tables import description
-from tests.unit.facade.ingest.doors.test_formats import SENT, SENT_NS, Doors
-from tests.unit.facade.ingest.mechanisms.test_unit_failures import NO_MEMORY, collect_singly, entry, failed_units
+from tests.support.facades.format_doors import SENT, SENT_NS, Doors
+from tests.support.facades.unit_failures import NO_MEMORY, collect_singly, entry, failed_units
 
 ID = "6de557ebcc45" + "0a" * 26
 NOW_S = SENT_NS / 10**9

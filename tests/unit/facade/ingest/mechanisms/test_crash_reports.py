@@ -6,7 +6,7 @@ import pytest
 
 from common.formats import crash_reports, sidekiq_failures
 from common.query.levels.log_levels import level_of
-from tests.unit.facade.ingest.doors.test_formats import BATCH, NO_GUESSES, ROUTES, SENT, SENT_NS, Doors, file_of
+from tests.support.facades.format_doors import BATCH, NO_GUESSES, ROUTES, SENT, SENT_NS, Doors, file_of
 
 SERVING = "http: panic serving 127.0.0.1:50588: assignment to entry in nil map"
 GOROUTINE = "goroutine 382 [running]:\nmain.book(...)\n\t/src/main.go:58 +0x2f1"

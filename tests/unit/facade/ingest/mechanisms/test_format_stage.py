@@ -16,8 +16,8 @@ from common.query.syntax.parser import parse, parse_table
 from common.query.values.text_normalisation import FAILED_UNIT, NOTES, as_text
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.storage.arrow_batch_exports import MessageBatch
+from tests.support.facades.format_doors import SENT, Doors, catalog_of
 from tests.support.ingest import http_with
-from tests.unit.facade.ingest.doors.test_formats import SENT, Doors, catalog_of
 
 SLOW = "2025-11-04 08:00:0{}.000 UTC [14{}] LOG:  duration: {} ms  statement: SELECT 1"
 GITEA = "2025/11/04 08:00:00 cmd/web.go:7:listen() [{}] the port is in use port={}"

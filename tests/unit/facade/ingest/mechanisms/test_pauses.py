@@ -1,10 +1,8 @@
 """Tests that the formats and the filters let other requests run while they work through a long body."""
 
-import math
-
 import pytest
 
-from facade.ingest.cooperative_yielding import SLICE_ITEMS, Turns
+from facade.ingest.cooperative_yielding import SLICE_ITEMS
 from facade.ingest.filters.masking import FIELDS_PER_CHECKPOINT, Masker
 from facade.ingest.filters.repeated_secret_values import FEW_VALUES, POSITIONS_PER_CHECKPOINT, Copies
 from facade.ingest.filters.secret_search import Masks
@@ -12,18 +10,8 @@ from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.parsing.systemd_journal_multiline import join_entries
 from facade.ingest.protocols import autodetect, protobuf
 from facade.ingest.record_types import DecodedBatch, LogRecord
+from tests.support.facades.pauses import COUNT, checkpoints_in
 from tests.support.ingest import field
-
-COUNT = 5
-
-
-def checkpoints_in(work):
-    """How often some work offers to pause, in a turn that never ends."""
-    turns = Turns(scheduler=None, is_contended=lambda: False)
-    turns.ends_s = math.inf
-    with turns:
-        list(work())
-    return turns.checkpoints
 
 
 @pytest.mark.parametrize(

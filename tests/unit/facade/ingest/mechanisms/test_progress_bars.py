@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from scripts.command_line.commands.send_parse import ParsingSender
+from tests.support.facades.entry_doors import CAUGHT, TIME, WAYS, as_file, docker_line, loki, stored
 from tests.support.filtering import collect_body
 from tests.support.ingest import http_with
-from tests.unit.facade.ingest.doors.test_entries import CAUGHT, TIME, WAYS, as_file, docker_line, loki, stored
 
 BAR = "\r  0%|          | 0/100 [00:00<?, ?it/s]\r 10%|#         | 10/100 [1:00:01<9:00:02, 33.10it/s]"
 ERROR = f"{TIME} ERROR row 17 was refused"

@@ -13,20 +13,10 @@ from facade.ingest.encoding.message_maker import EncodedBatch
 from facade.ingest.sending import repeated_requests
 from facade.ingest.sending.outgoing_batch import BatchOutcome, PreparedBatch
 from tests.support.facade import NODES, ManualScheduler
+from tests.support.facades.faulty_nodes import GONE, WAITS, StubPeer
 from tests.support.ingest import stored
 from tests.support.pushes import PUSHES
 from tests.support.selection.cases import quick_only
-
-
-class StubPeer:
-    """A client whose state is known."""
-
-    def __init__(self, *, gone=False, patient=True):
-        self.has_closed = self.is_gone = self.probe = lambda *_: gone
-        self.is_patient = lambda _: patient
-
-
-WAITS, GONE = StubPeer(), StubPeer(gone=True)
 
 
 def post(http, peer, path="/v1/ingest", body="a\na\n", **options):

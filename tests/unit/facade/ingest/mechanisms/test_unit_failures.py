@@ -1,51 +1,21 @@
 """The failure of a unit is an error with the unit's name, and the end of a stop is not."""
 
-import base64
-import json
 import shlex
 
 import pytest
 
-from common.query.levels.log_levels import level_of
-from common.query.values.text_normalisation import FAILED_UNIT
 from scripts.installer.host.default_alert_rules import RULES
-from tests.support.filtering import collect_body
-from tests.unit.facade.ingest.doors.test_formats import NO_GUESSES, ROUTES, SENT, SENT_NS, Doors
+from tests.support.facades.format_doors import NO_GUESSES, ROUTES, SENT, Doors
+from tests.support.facades.unit_failures import NO_MEMORY, collect_singly, entry, failed_units
 
 FAILED = "shop.service: Failed with result 'exit-code'."
 TIMED_OUT = "shop.service: Failed with result 'timeout'."
 STOPPING = "Stopping shop.service - The shop..."
 STOPPED = "Stopped shop.service - The shop."
 KILLING = "shop.service: State 'stop-sigterm' timed out. Killing."
-NO_MEMORY = "A process of this unit has been killed by the OOM killer."
 CHOSEN = "oom-kill:constraint=CONSTRAINT_NONE,global_oom,task_memcg=/system.slice/shop.service,task=java,pid=81,uid=0"
 KILLED = "Out of memory: Killed process 81 (java) total-vm:900000kB, anon-rss:800000kB"
 SHOP = ["shop.service"]
-
-
-def entry(text, priority=4, program="systemd", **fields):
-    usual = {"__REALTIME_TIMESTAMP": str(SENT_NS // 1_000), "SYSLOG_IDENTIFIER": program, "PRIORITY": str(priority)}
-    return {"MESSAGE": text, **usual, **fields}
-
-
-def failed_units(messages):
-    """The unit of each error."""
-    errors = [message for message in messages if level_of(message["msg"], message["fields"]) in ("error", "fatal")]
-    return [message["fields"].get(FAILED_UNIT) for message in errors]
-
-
-def collect_singly(doors, entries):
-    """Send each entry in a request of its own, behind those that the server has left over."""
-    pending = []
-    for value in entries:
-        pending.append(base64.b64encode(json.dumps(value).encode()).decode())
-        [result] = doors.post("/v1/collect", collect_body(b"", entries=pending, end="open"))["chunks"]
-        pending = [pending[index] for index in result.get("left", ())]
-    if pending:
-        doors.post("/v1/collect", collect_body(b"", entries=pending))
-    messages = doors.news()
-    assert len(entries) == len(messages)
-    return messages
 
 
 @pytest.mark.parametrize("route", ROUTES)

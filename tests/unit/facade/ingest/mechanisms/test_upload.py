@@ -16,7 +16,7 @@ from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.record_types import ExactRecord, LogRecord, ParsedBatch
 from facade.ingest.sending.outgoing_batch import NOT_SENT
 from facade.ingest.store_request_body import Body, Producer, Sink
-from tests.unit.facade.ingest.mechanisms.test_repeated_requests import GONE, WAITS, StubPeer
+from tests.support.facades.faulty_nodes import GONE, WAITS, StubPeer
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
 NOW_MS = 1_795_507_200_000

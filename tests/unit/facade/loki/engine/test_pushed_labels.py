@@ -22,8 +22,7 @@ from nodes.query.evaluation.loki_lines import (
 from nodes.query.shortcuts import pruning
 from nodes.query.shortcuts.index_lookups import loki_push_label_fields
 from nodes.storage.arrow_batch_exports import MessageBatch
-from tests.unit.facade.loki.logql.test_columns import stages_of
-from tests.unit.facade.loki.logql.test_pushed import pushed, restored
+from tests.support.logql_questions import pushed, restored, stages_of
 from tests.unit.nodes.query.small_logs import indexed_batch, message
 
 SENT = [

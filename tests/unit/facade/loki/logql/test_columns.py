@@ -18,7 +18,7 @@ from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.filters import Evaluator
 from nodes.query.evaluation.loki_lines import logql_pipeline, restore_lines_and_labels
 from nodes.storage.arrow_batch_exports import MessageBatch
-from tests.unit.facade.loki.logql.test_pushed import pushed, restored
+from tests.support.logql_questions import pushed, restored, stages_of
 
 LINES = [
     '{"msg":"paid","a":1,"b":"x","app":"own"}',
@@ -72,10 +72,6 @@ class Pushed:
 @pytest.fixture(scope="module")
 def log():
     return Pushed()
-
-
-def stages_of(text):
-    return parse_log(f"{{}} {text}").stages
 
 
 @pytest.mark.slow

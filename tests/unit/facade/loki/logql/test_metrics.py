@@ -1,12 +1,10 @@
 """Metric queries: windows, the special values of operators, limits, and the use of cubes."""
 
-import asyncio
 import itertools
 import json
 import math
 import random
 import statistics
-from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -14,44 +12,19 @@ from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.log_message import Message
 from common.query.grouping.time_buckets import ALL_MS
-from common.telemetry.metrics import Timing
 from facade.loki.logql import fetch_log_lines as lines
 from facade.loki.logql import node_access
 from facade.loki.logql.metrics import evaluation, range_functions, relabelling, sliding_window
 from facade.loki.logql.metrics.time_grid import Grid, millisecond_of
-from facade.loki.logql.parser import parse
 from facade.loki.logql.query_memory import LogqlMemory
 from nodes.query.reducers.table import reducer
-from nodes.storage.value_types import SegmentLimits
-from tests.support.facade import MemorySystem
+from tests.support.logql_questions import AT_END, END_MS, MINUTES, START_MS, asking
 
-START_MS, END_MS = 1_767_225_600_000, 1_767_225_780_000
-MINUTES, AT_END = Grid.covering(START_MS, END_MS, 60_000), Grid.instant(END_MS)
 RNG = random.Random(0)
 RECORDS = {
     time_ms: {"app": RNG.choice(["web", "Web"]), "level": RNG.choice(["info", "error"]), "took": RNG.gauss(50, 99)}
     for time_ms in range(START_MS, END_MS, 1_000)
 }
-
-
-@contextmanager
-def asking(messages, *, is_sealed=True):
-    system = MemorySystem()
-    system.store(messages)
-    if is_sealed:
-        journal = system.tables.journal
-        journal.maintenance.sealing, journal.engine.sizes = True, SegmentLimits(indexed_rows=1)
-        asyncio.run(journal.engine.sealer.seal_all())
-
-    def ask(query, grid=AT_END, must_end=lambda: False, on_caveats=lambda _: None):
-        with ExitStack() as held:
-            log = node_access.LogSource(system.client, Timing(), must_end, ["app"], held)
-            result = evaluation.evaluate(parse(query), grid, log)
-            on_caveats(log.caveats)
-            return result
-
-    yield ask
-    system.scheduler.close()
 
 
 @pytest.fixture(scope="module")

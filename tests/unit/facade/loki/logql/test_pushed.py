@@ -13,14 +13,11 @@ import pytest
 from common import ids
 from common.config import Limits
 from common.errors import RequestError
-from common.protocol.log_message import check_fields
 from common.query.arrow.columns import constant
-from common.query.conditions.message_matching import DecodedMessage
 from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.protocol.search import Matcher, condition_of
 from common.query.records.original_number_spellings import as_sent
-from facade.ingest.encoding.message_maker import MessageMaker
 from facade.loki.logql.parser import parse_log
 from facade.loki.logql.pipeline import LogPipeline
 from nodes.query.evaluation.apply_search_to_batch import matching
@@ -28,28 +25,14 @@ from nodes.query.evaluation.loki_lines import logql_pipeline, restore_lines_and_
 from nodes.query.shortcuts import line_sizes, pruning
 from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.value_types import SegmentLimits
+from tests.support.logql_questions import messages_of, pushed, restored
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.selection.cases import quick_only
 from tests.tools.compare_loki import cases, streams
 from tests.unit.facade.loki.pushing import pushed_messages
 
-NS = "1763971200123000000"
 ORDER = '{"level":"error","msg":"card declined","order":{"id":7,"total":19.90},"app":"ledger","tags":["a"]}'
-
-
-def messages_of(body, limits=None):
-    return pushed_messages(body.encode(), MessageMaker(limits))
-
-
-def pushed(lines, labels=None, metadata=None, limits=None):
-    values = [[NS, line, metadata or {}] for line in lines]
-    return messages_of(json.dumps({"streams": [{"stream": labels or {"app": "shop"}, "values": values}]}), limits)
-
-
-def restored(message):
-    check_fields(message.fields)
-    return DecodedMessage(message.msg, message.fields, message_id=message.id).pushed
 
 
 def found(query, messages):

@@ -6,8 +6,7 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from tests.unit.facade.loki.logql.test_metrics import START_MS, asking
-from tests.unit.facade.loki.logql.test_pushed import pushed
+from tests.support.logql_questions import START_MS, asking, pushed
 from tests.unit.facade.loki.pushing import pushed_messages
 
 SHOP = '{app="shop"}'

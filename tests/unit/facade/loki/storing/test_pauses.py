@@ -3,8 +3,8 @@
 import json
 
 from facade.loki.storing import decoding as loki
+from tests.support.facades.pauses import COUNT, checkpoints_in
 from tests.support.ingest import field
-from tests.unit.facade.ingest.mechanisms.test_pauses import COUNT, checkpoints_in
 
 
 def test_a_push_may_pause_at_each_label_each_pair_of_metadata_and_each_stream(monkeypatch):

@@ -20,8 +20,8 @@ from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWat
 from nodes.alerts.migrations import kind_details as details_migration
 from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.exceptions import python
+from tests.support.nodes.new_kinds import HOUR_MS, restart
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.alerts.error_tracking.test_new_message_kinds import HOUR_MS, restart
 from tests.unit.nodes.alerts.evaluation import parsed_rule
 
 KNOWN = [python("ValueError: no", "total"), "BankError: the till is shut", 'cannot search for "red shoes"']

@@ -15,17 +15,12 @@ from nodes.alerts.error_tracking.new_message_kind_reporting import RecentReports
 from tests.support import leaks
 from tests.support.alert_world import AlertWorld, new_id, now_ms
 from tests.support.exceptions import NO_ATTRIBUTE, NO_PROPERTY, node, python
+from tests.support.nodes.new_kinds import DAY_MS, HOUR_MS, restart, told
 from tests.support.virtual_time import in_virtual_time
 
-HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 NAMES = ["ann", "bob", "cyd", "dan", "eve", "gus", "hal"]
 WORDS = ["".join(letters) for letters in itertools.product("ghkmnprstvw", repeat=4)]
 TRACE = "Charge failed\njava.lang.IllegalStateException: no\n\tat a.B.c(B.java:1)\nCaused by: java.io.IOException: Pipe"
-
-
-def told(world):
-    """The patterns that have arrived, also repeated ones."""
-    return [dict(content.notification.values).get("pattern") for content in world.receivers.received["ops"]]
 
 
 def post_all(world, texts, age_ms=0):
@@ -35,15 +30,6 @@ def post_all(world, texts, age_ms=0):
 def unrelated(count):
     """Texts of as many kinds."""
     return [f"boom {word} {word}s" for word in WORDS[:count]]
-
-
-async def restart(world):
-    hosts = sorted(world.services)
-    for host in hosts:
-        world.kill(host)
-    for host in hosts:
-        world.start(host)
-    await sleep(10)
 
 
 @pytest.mark.usefixtures("one_host")

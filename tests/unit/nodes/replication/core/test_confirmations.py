@@ -10,8 +10,8 @@ from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.replication.core.write_path import total_bytes
 from nodes.storage.value_types import Opened, Range
+from tests.support.nodes.core_steps import FULL, failed_commit
 from tests.support.nodes.driven_core import INCARNATION, TOKEN, A, B, C, DrivenCore, id_of, identity, set_of, vector
-from tests.unit.nodes.replication.core.test_state_machine import FULL, failed_commit
 
 BUSY = Failure(code=Code.OVERLOADED, reason="busy")
 

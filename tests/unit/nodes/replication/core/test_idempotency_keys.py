@@ -4,49 +4,27 @@ from dataclasses import replace
 
 import pytest
 
-from common.ids import time_ms
 from common.protocol.log_message import Message
-from common.protocol.replication import Replicate
 from nodes.replication.core import idempotency_keys
-from nodes.replication.core.effects import AppendOutcome, Commit, FindKeys, Forward, Send
-from nodes.replication.core.idempotency_key_owners import group_by_owner
-from nodes.replication.core.idempotency_keys import KeyedAppend
+from nodes.replication.core.effects import AppendOutcome, Commit, FindKeys, Forward
 from nodes.replication.core.state_machine import DEFAULT
-from nodes.storage.value_types import KEY_S, Claim, digest
-from tests.support.nodes.driven_core import TOKEN, A, B, C, DrivenCore, id_of, set_of
-from tests.support.nodes.journals import packed_of
-from tests.unit.nodes.replication.core.test_records import key_of, stored
-
-KEY = key_of(B)
-OTHER_KEY = next(key for key in map(str, range(100)) if B in group_by_owner([key], (A, B, C)))
-FIRST_MS = time_ms(id_of(1))
-CLAIM = Claim(id_of(1), digest(Message("", "text")), made_ms=FIRST_MS)
-
-
-def batch(*numbers, key=KEY, is_packed=True):
-    """Messages with one key, one text, and the ids of some numbers."""
-    entries = [Message(id_of(number), "text", key=key) for number in numbers]
-    return packed_of(entries).with_keys([key] * len(entries)) if is_packed else entries
-
-
-def submit(driven, entries, **options):
-    driven.core.append_keyed(KeyedAppend(TOKEN, entries, **options), driven.now_s)
-    driven.run()
-
-
-def end_lookup(driven, found=None):
-    driven.core.keys_found(found or {}, driven.now_s)
-    driven.run()
-
-
-def sent_records(driven):
-    """The records that A has been sent."""
-    requests = [send.message for send in driven.effects_of(Send) if send.address == A]
-    return [record for request in requests if isinstance(request, Replicate) for record in request.all_records]
-
-
-def sent_ids(driven):
-    return [record.id for record in sent_records(driven)]
+from nodes.storage.value_types import KEY_S
+from tests.support.nodes.core_steps import (
+    CLAIM,
+    FIRST_MS,
+    KEY,
+    OTHER_KEY,
+    batch,
+    end_lookup,
+    fence,
+    fill_disk,
+    key_of,
+    sent_ids,
+    sent_records,
+    stored,
+    submit,
+)
+from tests.support.nodes.driven_core import A, B, C, DrivenCore, id_of, set_of
 
 
 def test_a_key_that_a_packed_batch_has_twice_gets_one_id():
@@ -189,15 +167,6 @@ def test_a_lookup_that_ends_just_after_the_set_has_changed_is_repeated():
 
     assert 2 == len(driven.effects_of(FindKeys))
     assert [] == driven.finished()
-
-
-def fence(driven):
-    driven.beats(C, set_of(6, A, C))
-
-
-def fill_disk(driven):
-    driven.core.commit_failed("the disk is full", driven.now_s)
-    driven.run()
 
 
 @pytest.mark.parametrize("stop_writing", [fence, fill_disk])

@@ -10,7 +10,8 @@ from common.protocol.replication import Heartbeat, Record, Replicate, Replicated
 from nodes.replication.core.effects import AppendOutcome, FindKeys, Forward, LoadRecords, Send, Settings
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import Claim, Range, digest
-from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, owner_of, set_of
+from tests.support.nodes.core_steps import key_of, stored
+from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, set_of
 from tests.support.nodes.journals import packed_of
 
 
@@ -249,21 +250,6 @@ def test_a_failed_read_is_repeated_after_a_pause():
 
 
 # Idempotency keys
-
-
-def key_of(owner):
-    """A key about which a replica decides in the set of all three, and in each smaller set with that replica."""
-    for number in range(100):
-        if owner == owner_of(DrivenCore.in_sync(), f"key-{number}"):
-            return f"key-{number}"
-    raise AssertionError(f"{owner} decides about none of 100 keys")
-
-
-def stored(driven):
-    """The outcome and the id of each append that has ended once both peers have confirmed."""
-    driven.confirms(A)
-    driven.confirms(C)
-    return [(finish.outcome, *finish.stored_as) for finish in driven.finished()]
 
 
 def test_a_new_key_is_stored_if_the_journal_lacks_it():

@@ -10,8 +10,7 @@ from nodes.replication.core import repeats, state
 from nodes.replication.core.effects import AppendOutcome, Send
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import ClaimWithoutMessage, Opened
-from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, set_of, vector
-from tests.unit.nodes.replication.core.test_idempotency_keys import (
+from tests.support.nodes.core_steps import (
     CLAIM,
     KEY,
     OTHER_KEY,
@@ -20,9 +19,10 @@ from tests.unit.nodes.replication.core.test_idempotency_keys import (
     fence,
     fill_disk,
     sent_ids,
+    stored,
     submit,
 )
-from tests.unit.nodes.replication.core.test_records import stored
+from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, set_of, vector
 
 ALL = set_of(5, A, B, C)
 

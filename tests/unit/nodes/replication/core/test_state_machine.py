@@ -7,10 +7,10 @@ from common.protocol.requests_and_replies import Code, failure
 from nodes.replication.core.effects import AppendOutcome, NewIncarnation, Send, Settings
 from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT
+from tests.support.nodes.core_steps import FULL, failed_commit
 from tests.support.nodes.driven_core import INCARNATION, TOKEN, A, B, C, DrivenCore, admitted, set_of
 
 LATE_S = DEFAULT.confirm_s + 0.01
-FULL = "the disk is full"
 
 
 def test_a_replica_that_is_not_in_sync_refuses_appends_with_the_reason():
@@ -52,17 +52,6 @@ def test_one_commit_is_made_at_a_time():
 def sequences(commit):
     """The sequence numbers of the records in a commit."""
     return [record.sequence for part in commit.ranges for record in part.records]
-
-
-def failed_commit():
-    """A core in sync whose disk has refused the commit of an append."""
-    driven = DrivenCore.in_sync()
-    driven.disk_waits = True
-    driven.append()
-    driven.core.commit_failed(FULL, driven.now_s)
-    driven.run()
-    driven.clear_effects()
-    return driven
 
 
 def test_appends_are_refused_after_a_failed_commit():

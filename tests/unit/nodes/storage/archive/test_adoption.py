@@ -15,8 +15,8 @@ from nodes.storage.value_types import Range
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import check_journal
+from tests.support.storage.uploads import ROOMY, uploader
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
-from tests.unit.nodes.storage.archive.test_rounds import ROOMY, uploader
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 from tests.unit.nodes.storage.tiers import SIZES, check_settles_to, check_shows, keyed, sent
 

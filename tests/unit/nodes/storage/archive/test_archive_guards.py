@@ -23,11 +23,11 @@ from nodes.storage.segments import file_state_across_threads, read_without_catal
 from nodes.storage.segments.catalog import HISTORY
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import commit_own
+from tests.support.storage.archived_logs import numbered
+from tests.support.storage.file_guards import file_of, flipped, keeps, listed
+from tests.support.storage.uploads import uploader_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, without_rewrites
-from tests.unit.nodes.storage.archive.test_manifest import numbered
-from tests.unit.nodes.storage.archive.test_uploader import uploader_of
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
-from tests.unit.nodes.storage.test_file_guards import file_of, flipped, keeps, listed
 from tests.unit.nodes.storage.tiers import holding, sent
 
 A, B, C, D = messages(4)

@@ -23,39 +23,11 @@ from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.recovery import copying_journal_files
 from nodes.storage.recovery.backups import incremental_file_updates
-from nodes.storage.recovery.restore_from_bucket import restore_journal
 from nodes.storage.value_types import ClaimWithoutMessage, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, expire, range_of
+from tests.support.storage.archived_logs import ENTRIES, IDS, archived, filled, restored
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, UNDIVIDED, erase, everything, messages, sealing
-
-ENTRIES = messages(50)
-IDS = [message.id for message in ENTRIES]
-
-
-async def filled(node, entries=ENTRIES, **options):
-    """An uploader and another node with the same messages, which the second has sealed."""
-    first, second = node("first", leads=True, **options), node("second", **options)
-    await first.journal.commit([range_of(entries)], None)
-    await second.catch_up(first)
-    await second.journal.engine.sealer.seal_all()
-    return first, second
-
-
-async def archived(node, **options):
-    """The same, after both have moved all messages into the archive."""
-    both = await filled(node, **options)
-    for one in both:
-        await one.archiver.flush()
-    return both
-
-
-async def restored(node, tmp_path):
-    """A node whose journal was made from the bucket alone, and the head of the archive."""
-    _, head = await restore_journal(
-        Bucket(f"file://{tmp_path}/bucket"), "test", tmp_path / "restored" / "journal.sqlite"
-    )
-    return node("restored", leads=True), head
 
 
 def stall(bucket):

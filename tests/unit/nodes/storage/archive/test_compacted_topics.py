@@ -8,9 +8,9 @@ import pytest
 from common.protocol.read_position import Position
 from nodes.storage.archive import recent_messages_file
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own
+from tests.support.storage.archived_logs import restored
+from tests.support.storage.uploads import TwoNodes, spooled_text
 from tests.unit.nodes.storage.archive.nodes import archived_ids, restored_journal
-from tests.unit.nodes.storage.archive.test_archiver import restored
-from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
 from tests.unit.nodes.storage.segments.journals import erase, everything
 
 TOPIC = "_own"

@@ -12,11 +12,11 @@ from facade.status.safety_and_warnings import archive_warnings
 from nodes.storage.archive.uploader import REPAIR_S
 from nodes.storage.segments import file_reader, file_state_across_threads
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, range_of
+from tests.support.storage.archived_logs import ENTRIES, IDS, archived, filled, restored
+from tests.support.storage.damage import damage, earlier_format
+from tests.support.storage.uploads import TwoNodes, spooled_text
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects, without_rewrites
-from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived, filled, restored
-from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
-from tests.unit.nodes.storage.segments.test_damage import damage, earlier_format
 
 FAULTS = {
     "unused column": lambda file: damage(file, "time"),

@@ -8,10 +8,10 @@ from facade.status.backup_status import log_status
 from facade.status.config_agreement import disagreements
 from facade.status.safety_and_warnings import archive_warnings
 from nodes.storage.archive import Bucket
+from tests.support.facades.status_reports import report
+from tests.support.storage.archived_logs import ENTRIES, IDS, archived, filled
 from tests.support.stored_lines import fingerprint
-from tests.unit.facade.status.test_backups_and_leftovers import report
 from tests.unit.nodes.storage.archive.nodes import archived_ids
-from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived, filled
 from tests.unit.nodes.storage.segments.journals import erase, everything
 
 DOUBT = "it may be a copy"

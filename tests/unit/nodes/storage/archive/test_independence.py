@@ -21,8 +21,8 @@ from nodes.storage.log.bucket_read_ahead import MOST_SEGMENTS
 from nodes.storage.maintenance.compaction import deferred_removals
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of, search_page
 from tests.support.nodes.runs import divided_sets
+from tests.support.storage.archived_logs import ENTRIES, IDS, archived
 from tests.unit.nodes.storage.archive.nodes import objects
-from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, UNDIVIDED, erase, everything, messages
 
 OTHER_ORIGIN = 12

@@ -21,10 +21,10 @@ from nodes.storage.segments.catalog import Tier
 from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, execute, range_of, search_page
+from tests.support.storage.compacted_runs import SIZES, UNEVEN, assert_whole, with_fields
+from tests.support.storage.damage import as_in_0_3_0
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
-from tests.unit.nodes.storage.segments.test_runs import SIZES, UNEVEN, assert_whole, with_fields
-from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 ALL = messages(120)
 

@@ -5,9 +5,9 @@ import pytest
 from common.errors import DamagedError, StoreError
 from nodes.storage.archive import local_segment_copies, manifest, manifest_state
 from nodes.storage.archive.manifest import Slot
-from tests.unit.nodes.storage.archive.test_manifest import numbered
+from tests.support.storage.archived_logs import numbered
+from tests.support.storage.merge_plans import add
 from tests.unit.nodes.storage.segments.entries import entry
-from tests.unit.nodes.storage.segments.test_merge_planner import add
 
 DATA = b"ten bytes!"
 

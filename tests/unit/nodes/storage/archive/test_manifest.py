@@ -8,18 +8,13 @@ from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import CHECKPOINTS, TOPICS_FORMAT, ArchiveManifest, Head, Slot
 from nodes.storage.archive.manifest_state import PendingSlot
 from nodes.storage.write.retention import record_of
+from tests.support.storage.archived_logs import FAMILY, OTHER_FAMILY, numbered
 from tests.unit.nodes.storage.segments.entries import entry, id_of
-
-FAMILY, OTHER_FAMILY = "a" * 16, "b" * 16
 
 
 @pytest.fixture
 def bucket(tmp_path):
     return Bucket(f"file://{tmp_path}")
-
-
-def numbered(number, token="", **content):
-    return ArchiveManifest(cluster="test", head=Head(number, token or f"token{number}", {11: 5}), **content)
 
 
 def test_only_the_first_manifest_with_a_number_is_stored(bucket):

@@ -7,8 +7,8 @@ from nodes.storage.archive import manifest, manifest_checkpoints
 from nodes.storage.archive.manifest import CHECKPOINTS, ArchiveManifest, Head
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import expire, range_of
+from tests.support.storage.archived_logs import ENTRIES, IDS, archived, restored
 from tests.unit.nodes.storage.archive.nodes import restored_journal
-from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived, restored
 from tests.unit.nodes.storage.segments.journals import erase, everything
 
 KEPT = ENTRIES[2:30] + ENTRIES[31:]

@@ -8,9 +8,9 @@ from nodes.storage.archive.bucket import Bucket
 from nodes.storage.recovery.restore_from_bucket import restore_journal
 from tests.support.nodes.journals import check_journal
 from tests.support.nodes.runs import strings_in
+from tests.support.storage.model import NOW_MS, SIZES, Model
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import everything
-from tests.unit.nodes.storage.segments.test_model import NOW_MS, SIZES, Model
 
 
 class ArchivedModel(Model):

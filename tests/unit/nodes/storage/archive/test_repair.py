@@ -11,17 +11,13 @@ import pytest
 
 from common.errors import FatalError
 from common.protocol.requests_and_replies import Read
-from nodes.storage import recovery
-from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import connections
 from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.recovery import database_inspection
 from nodes.storage.recovery.backups import incremental_file_updates
-from nodes.storage.recovery.repair import RepairSources, planned
 from tests.support.disks import flip_bit
 from tests.support.nodes.journals import (
     ORIGIN,
-    check_journal,
     commit_own,
     execute,
     expire,
@@ -29,6 +25,7 @@ from tests.support.nodes.journals import (
     numbered_entries,
     range_of,
 )
+from tests.support.storage.archived_logs import repair, served
 from tests.unit.nodes.storage.archive.nodes import objects, restored_journal
 
 
@@ -54,22 +51,6 @@ async def fill(host, *, archives=False):
     await journal.commit([range_of(entries[30:39], after=30), range_of(entries[39:], after=39, key="k")], None)
     host.close()
     return entries[2:5] + entries[6:]
-
-
-async def repair(host, *, with_backup=False, archives=False, find_peer=None):
-    backups = [host.folder / "backup" / recovery.DATABASE] if with_backup else []
-    sources = RepairSources(backups, Bucket(host.url) if archives else None, find_peer=find_peer)
-    async with planned(host.path, "test", "a:1", sources) as plan:
-        if plan.report.damage:
-            plan.apply()
-    return plan.report
-
-
-async def served(host):
-    host.open()
-    await check_journal(host.journal)
-    assert not host.journal.repairs.damaged
-    return await messages_in(host.journal)
 
 
 def first_file(host):

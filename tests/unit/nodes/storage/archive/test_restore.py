@@ -11,9 +11,9 @@ from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.recovery import restore_from_bucket
 from nodes.storage.write.retention import record_of
+from tests.support.storage.archived_logs import FAMILY, numbered
+from tests.support.storage.uploads import uploader
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects, restored_journal, without_rewrites
-from tests.unit.nodes.storage.archive.test_manifest import FAMILY, numbered
-from tests.unit.nodes.storage.archive.test_rounds import uploader
 from tests.unit.nodes.storage.segments.journals import everything, messages
 from tests.unit.nodes.storage.tiers import check_shows, keyed, sent
 

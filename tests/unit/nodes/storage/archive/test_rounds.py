@@ -7,20 +7,11 @@ from nodes.storage.archive import local_segment_copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.uploader import LIST_S
 from tests.support.nodes.journals import commit_own, range_of
+from tests.support.storage.uploads import ENTRIES, ROOMY, uploader
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, restored_journal, without_rewrites
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 
-ENTRIES = messages(3)
 IDS = [message.id for message in ENTRIES]
-ROOMY = 10**9
-
-
-async def uploader(node, entries=ENTRIES, **options):
-    """A node that has archived some messages."""
-    first = node("first", leads=True, **options)
-    await first.journal.commit([range_of(entries)], None)
-    await first.archiver.flush()
-    return first
 
 
 async def test_only_the_leader_uploads_and_then_only_a_full_segment_until_the_interval_ends(memory_node, tmp_path):

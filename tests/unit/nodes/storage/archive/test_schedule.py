@@ -13,14 +13,14 @@ from nodes.storage.archive.bucket import PROBE
 from nodes.storage.archive.manifest import CHECKPOINTS, ArchiveManifest, Head, Slot
 from nodes.storage.archive.uploader import Uploader
 from tests.support.nodes.journals import range_of
+from tests.support.storage.archived_logs import numbered
+from tests.support.storage.jobs import in_background, now_s
+from tests.support.storage.merge_plans import add
+from tests.support.storage.uploads import ENTRIES, ROOMY, uploader
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.archive.nodes import INTERVAL_S
-from tests.unit.nodes.storage.archive.test_manifest import numbered
-from tests.unit.nodes.storage.archive.test_rounds import ENTRIES, ROOMY, uploader
 from tests.unit.nodes.storage.segments.entries import as_object, entry
 from tests.unit.nodes.storage.segments.journals import erase
-from tests.unit.nodes.storage.segments.test_job_schedule import in_background, now_s
-from tests.unit.nodes.storage.segments.test_merge_planner import add
 
 JOBS = ["sweep", "upload", "rewrite", "merge", "add_index"]
 

@@ -10,10 +10,10 @@ from common.query.protocol.tables import Answer, Tabulate
 from nodes.query import part_indexer, shortcut_hooks
 from nodes.query.query_engine import Scanner
 from nodes.storage.value_types import SegmentLimits
+from tests.support.nodes.shortcuts import switched_off
+from tests.support.nodes.stored_kinds import COUNTS, DURATIONS
+from tests.support.storage.archived_logs import archived
 from tests.unit.nodes.query.small_logs import message, search_of, table_request
-from tests.unit.nodes.query.test_shortcuts import switched_off
-from tests.unit.nodes.query.test_stored_kinds import COUNTS, DURATIONS
-from tests.unit.nodes.storage.archive.test_archiver import archived
 from tests.unit.nodes.storage.segments.journals import BEGIN_S
 
 START_MS = 1_000 * BEGIN_S - 12 * HOUR_MS

@@ -11,8 +11,8 @@ from nodes.storage.archive import manifest
 from nodes.storage.db.locking_and_opening import segments_of
 from tests.support.disks import flip_bit
 from tests.support.nodes.journals import commit_own, expire, numbered_entries, range_of
+from tests.support.storage.archived_logs import repair, served
 from tests.unit.nodes.storage.archive.nodes import objects
-from tests.unit.nodes.storage.archive.test_repair import repair, served
 from tests.unit.nodes.storage.segments.journals import TINY
 
 ENTRIES = numbered_entries(30)

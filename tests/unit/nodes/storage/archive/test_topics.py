@@ -12,7 +12,6 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.read_position import Position
 from common.protocol.replication import Record
-from common.topics import key_prefix
 from nodes.storage.archive import archiver, manifest, manifest_checkpoints
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db.locking_and_opening import segments_of
@@ -21,54 +20,10 @@ from nodes.storage.recovery.backups import incremental_file_updates
 from nodes.storage.segments.catalog import topic_of
 from nodes.storage.value_types import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, range_of
+from tests.support.storage.archived_logs import restored
+from tests.support.storage.uploads import SIZES, TwoNodes, spooled_text
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, restored_journal
-from tests.unit.nodes.storage.archive.test_archiver import restored
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
-
-SIZES = SegmentLimits(segment_rows=40, group_rows=20, large_parts=1)  # the spool holds 10 messages
-
-
-class TwoNodes:
-    """An uploader and a follower. The first upload, which is always overdue, has been made."""
-
-    def __init__(self, node, **options):
-        self.first, self.second = (node(name, leads=name == "first", **options) for name in ("first", "second"))
-        self.sent = []
-
-    @classmethod
-    async def started(cls, node, sizes=SIZES, **options):
-        cluster = cls(node, sizes=sizes, **options)
-        await cluster.send([""])
-        await cluster.rounds()
-        return cluster
-
-    async def send(self, topics):
-        """Commit a keyed message into each of some topics."""
-        after = len(self.sent)
-        pairs = zip(messages(after + len(topics))[after:], topics, strict=True)
-        new = [message._replace(topic=topic) for message, topic in pairs]
-        records = tuple(
-            Record.of(message._replace(key=f"{key_prefix(message.topic)}k{number}"), number, 0, ids.now_ms())
-            for number, message in enumerate(new, after + 1)
-        )
-        await self.first.journal.commit([Range(ORIGIN, after, after + len(new), records)], None)
-        self.sent += new
-        return new
-
-    async def flood(self, *quiet):
-        """A message into each quiet topic, and then a segment of `debug`; returns the former."""
-        sent = await self.send([*quiet, *["debug"] * self.first.journal.engine.sizes.segment_rows])
-        await self.first.journal.engine.sealer.seal("debug")
-        await self.rounds()
-        return sent[: len(quiet)]
-
-    async def rounds(self):
-        """Work as nodes do by themselves, and let the grace period pass."""
-        await self.second.catch_up(self.first)
-        for one in (self.first, self.second, self.first):
-            while await one.archiver.step():
-                pass
-            one.now_s += GRACE_S
 
 
 def topics_in(tmp_path):
@@ -77,11 +32,6 @@ def topics_in(tmp_path):
         table = pq.ParquetFile(file).read()
         assert {topic_of(file.name)} == (set(table["topic"].to_pylist()) if "topic" in table.column_names else {""})
     return sorted(topic_of(file.name) for file in objects(tmp_path))
-
-
-def spooled_text(tmp_path):
-    """The content of all spools in the bucket."""
-    return "".join(gzip.decompress(file.read_bytes()).decode() for file in (tmp_path / "bucket" / "spool").glob("*"))
 
 
 @pytest.mark.slow

@@ -18,6 +18,7 @@ from nodes.storage.archive.uploader import LIST_S, PAGE_S, REPAIR_S
 from nodes.storage.maintenance.compaction.compactor import EXPIRED_S
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import claim_of_key, commit_own, expire
+from tests.support.storage.uploads import ROOMY, spooled_text, uploader
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.archive.nodes import (
     GRACE_S,
@@ -27,8 +28,6 @@ from tests.unit.nodes.storage.archive.nodes import (
     restored_journal,
     without_rewrites,
 )
-from tests.unit.nodes.storage.archive.test_rounds import ROOMY, uploader
-from tests.unit.nodes.storage.archive.test_topics import spooled_text
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, messages
 from tests.unit.nodes.storage.tiers import SIZES, check_shows, holding, in_topic, keyed, sent
 

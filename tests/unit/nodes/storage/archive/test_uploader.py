@@ -17,28 +17,22 @@ from nodes.storage.archive import (
 from nodes.storage.archive.manifest import FORMAT, TOPICS_FORMAT, Head, Slot
 from nodes.storage.archive.manifest_state import PendingSlot
 from nodes.storage.archive.recent_messages_file import AHEAD, Unarchived
-from nodes.storage.archive.uploader import LIST_S, PAGE_S, REPAIR_S, Uploader
+from nodes.storage.archive.uploader import LIST_S, PAGE_S, REPAIR_S
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction.old_index_upgrades import UnindexedSegments
 from nodes.storage.maintenance.throttling import LargeMergePace, RewritePace
 from nodes.storage.segments.catalog import HISTORY, Span
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import commit_own
+from tests.support.storage.archived_logs import numbered
+from tests.support.storage.merge_plans import NO_LARGE, PAIRS, add, listing, names
+from tests.support.storage.uploads import FIRST, uploader_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S
-from tests.unit.nodes.storage.archive.test_manifest import numbered
 from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbours
 from tests.unit.nodes.storage.segments.journals import erase, messages
-from tests.unit.nodes.storage.segments.test_merge_planner import NO_LARGE, PAIRS, add, listing, names
 from tests.unit.nodes.storage.tiers import SIZES, holding, in_topic, sent
 
 A, B, C, D, E = messages(5)
-FIRST = Head(1, "token")
-
-
-def uploader_of(node, head=FIRST):
-    made = Uploader(node.journal.engine, node.bucket, GRACE_S, lambda: node.now_s, lambda: node.has_all_peers)
-    made.head = head
-    return made
 
 
 def orphan_in(node, index=0):

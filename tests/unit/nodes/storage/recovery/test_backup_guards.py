@@ -22,10 +22,10 @@ from nodes.storage.recovery.backups import incremental_file_updates, loss_check,
 from nodes.storage.value_types import HOUR_MS
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import execute
+from tests.support.storage.backups import archive_of_cluster, content_of, restore, served
+from tests.support.storage.bucket_repair import archived
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.recovery.journals import START_MS, A, B, C, D, E, erasure, on_disk, written
-from tests.unit.nodes.storage.recovery.test_backups import restore, served
-from tests.unit.nodes.storage.recovery.test_bucket_repair import archived
 from tests.unit.nodes.storage.segments.journals import files
 from tests.unit.nodes.storage.tiers import holding, sent
 
@@ -34,22 +34,10 @@ LAST_OF_HOUR = Message(ids.last_id(START_MS + HOUR_MS - 1), "last")
 GIVEN_UP = erasure(E)  # It takes the sequence number of a lost message, so that the version vector stays.
 
 
-def content_of(folder):
-    return {file: file.read_bytes() for file in folder.rglob("*") if file.is_file() and file.suffix != ".lock"}
-
-
 def with_cluster_id(path, cluster_id):
     with database_inspection.connected(path, "rw") as connection:
         metadata_tables.set_cluster_id(connection, ClusterId(cluster_id, Certainty.FINAL), "a:1")
     return path
-
-
-async def archive_of_cluster(folder, cluster_id):
-    host = await archived(folder)
-    host.journal.engine.cluster_id = ClusterId(cluster_id, Certainty.FINAL)
-    await host.journal.commit([sent(13, C)], None)
-    await host.settle()
-    return host
 
 
 def assert_refused(path, backup, reason, error=incremental_file_updates.OccupiedError):

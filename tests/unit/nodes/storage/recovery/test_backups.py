@@ -9,30 +9,21 @@ from unittest.mock import Mock
 import pytest
 
 from common.errors import DamagedError
-from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db.locking_and_opening import STAGING, segments_of
+from nodes.storage.db.locking_and_opening import STAGING
 from nodes.storage.recovery import database_inspection, preserving_erasures, wiping
-from nodes.storage.recovery.backups import incremental_file_updates, open_copied_database, restoring, saving
+from nodes.storage.recovery.backups import incremental_file_updates, restoring, saving
 from nodes.storage.recovery.backups.combine_backup_and_bucket import ArchiveError
 from nodes.storage.write.retention import record_of
+from tests.support.storage.backups import restore, served
+from tests.support.storage.bucket_repair import archived
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.recovery.journals import A, B, C, D, erasure, on_disk, written
-from tests.unit.nodes.storage.recovery.test_bucket_repair import archived
-from tests.unit.nodes.storage.segments.journals import everything, files
+from tests.unit.nodes.storage.segments.journals import files
 from tests.unit.nodes.storage.tiers import holding, sent
-
-
-async def restore(source, path, **options):
-    return await asyncio.to_thread(restoring.restore, source, path, restoring.RestoreOptions("test", **options))
 
 
 async def save(path, folder, url="", **options):
     return await asyncio.to_thread(saving.save, path, folder, url, **options)
-
-
-async def served(path, url=""):
-    with open_copied_database.opened(path, segments_of(path), Bucket(url) if url else None) as journal:
-        return await everything(journal)
 
 
 async def test_a_replacing_restore_applies_later_erasures_and_sets_the_journal_aside(tmp_path):

@@ -8,30 +8,14 @@ from msgspec.structs import replace
 from common.errors import StoreError
 from nodes.storage.archive import manifest
 from nodes.storage.recovery import copying_journal_files, database_inspection
-from nodes.storage.recovery.repair import RepairReport, RepairSources, planned
-from nodes.storage.recovery.repair.archive import ArchiveRepair, is_ahead
-from nodes.storage.recovery.repair.replacement_journal import DraftJournal
+from nodes.storage.recovery.repair import RepairSources, planned
+from nodes.storage.recovery.repair.archive import is_ahead
 from nodes.storage.recovery.repair.salvage import Salvage
-from tests.unit.nodes.storage.archive.nodes import MemoryNode, objects, restored_journal, without_rewrites
+from tests.support.storage.bucket_repair import archived, repair_of
+from tests.unit.nodes.storage.archive.nodes import objects, restored_journal
 from tests.unit.nodes.storage.recovery.journals import A, B, C, on_disk, written
 from tests.unit.nodes.storage.segments.journals import everything
 from tests.unit.nodes.storage.tiers import sent
-
-
-async def archived(folder, *ranges, local_bytes=0):
-    """A node that has uploaded each range as an object."""
-    folder.mkdir(exist_ok=True)
-    host = MemoryNode(folder, "a", leads=True, local_bytes=local_bytes)
-    with without_rewrites():
-        for part in ranges:
-            await host.journal.commit([part], None)
-            await host.settle()
-    return host
-
-
-def repair_of(host):
-    report = RepairReport()
-    return ArchiveRepair(DraftJournal(host.path, host.journal), host.bucket, report), report
 
 
 @pytest.mark.parametrize(("state", "source"), [("damaged", "copy"), ("missing", "full backup")])

@@ -22,11 +22,10 @@ from nodes.storage.recovery.repair.records_from_newer_backup import CatchUp
 from nodes.storage.recovery.repair.replacement_journal import DraftJournal
 from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.value_types import Stored
+from tests.support.storage.backups import archive_of_cluster, content_of, served
+from tests.support.storage.bucket_repair import archived, repair_of
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.recovery.journals import A, B, C, erasure, on_disk
-from tests.unit.nodes.storage.recovery.test_backup_guards import archive_of_cluster, content_of
-from tests.unit.nodes.storage.recovery.test_backups import served
-from tests.unit.nodes.storage.recovery.test_bucket_repair import archived, repair_of
 from tests.unit.nodes.storage.segments.journals import everything, files
 from tests.unit.nodes.storage.tiers import holding, sent
 

@@ -7,8 +7,8 @@ from nodes.storage.segments.catalog import SEALED, Span, Tier
 from nodes.storage.segments.topic_sql_conditions import FEW_TOPICS, TopicFilter
 from nodes.storage.value_types import ABOVE_ALL, Cutoff
 from tests.support.nodes.journals import ORIGIN
+from tests.support.storage.upkeep import in_memory
 from tests.unit.nodes.storage.segments.entries import entry, id_of, neighbours
-from tests.unit.nodes.storage.segments.test_upkeep import in_memory
 
 SPANS = (Span(ORIGIN, 10, 20),)
 

@@ -17,10 +17,10 @@ from nodes.storage.recovery.backups import incremental_file_updates
 from nodes.storage.segments import compressed_sqlite_blocks
 from nodes.storage.value_types import ABOVE_ALL, Claim, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, execute, expire, packed_of, packed_range, range_of
+from tests.support.storage.jobs import meta, running, with_keys
+from tests.support.storage.upkeep import in_memory
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealed_ids, sealing
-from tests.unit.nodes.storage.segments.test_sealer import meta, running, with_keys
-from tests.unit.nodes.storage.segments.test_upkeep import in_memory
 
 SIZES = SegmentLimits(segment_rows=20, block_rows=5)
 ALL = messages(30)

@@ -1,13 +1,10 @@
 """A flipped bit gives the right answer or a storage error, and is never copied. FLIPS=all tries every bit."""
 
-import contextlib
 import itertools
 import math
 import os
 import random
 
-import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
@@ -20,12 +17,12 @@ from common.query.protocol.search import encoded_search
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.syntax.parser import parse
 from nodes.query.query_engine import Scanner
-from nodes.storage.segments import writer
 from nodes.storage.segments.arrow import merging
 from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.index.stored_format import MAGIC
 from tests.support.nodes.journals import ORIGIN, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.storage.damage import damage, earlier_format, flipped, header_bits
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, TINY, erase, everything, files, messages, sealing
 
 ALL = messages(20)
@@ -34,46 +31,6 @@ FIELDS = [{"service": "web"}, {"service": "db", "b": 1}, {"service": "web"}, {},
 OF_SERVICES = [one._replace(fields=canonical({"a": one.msg} | FIELDS[n % 5])) for n, one in enumerate(ALL)]
 BY_ARRIVAL = 5  # the place of that read in `answers`
 FLIPS = os.environ.get("FLIPS", "30")
-
-
-@contextlib.contextmanager
-def earlier_format(*, is_used=True):
-    """Files get the footer of 0.3.0, which has no checksums of chunks."""
-    close = writer.footers.with_description
-
-    def without_checksums(end, value):
-        footer = writer.msgspec.json.decode(value, type=writer.Footer)
-        return close(end, writer.msgspec.json.encode(replace(footer, checksums=b"", has_index=False)))
-
-    with pytest.MonkeyPatch.context() as patch:
-        if is_used:
-            patch.setattr(writer.footers, "with_description", without_checksums)
-        yield
-
-
-def flipped(data, bit):
-    """The same bytes but for one bit."""
-    changed = bytearray(data)
-    changed[bit // 8] ^= 1 << bit % 8
-    return bytes(changed)
-
-
-def header_bits(data, column="origin", group=0):
-    """The bits at the start of a column's data page, which Parquet's checksum does not cover."""
-    metadata = pq.read_metadata(pa.BufferReader(data))
-    start = metadata.row_group(group).column(metadata.schema.names.index(column)).data_page_offset
-    return range(8 * start, 8 * (start + 24))
-
-
-def damage(file, column="origin", group=0):
-    """Flip a bit of a page header that Arrow ignores; returns the intact content."""
-    data = file.read_bytes()
-    for bit in header_bits(data, column, group)[::-1]:
-        with contextlib.suppress(OSError, pa.ArrowException):
-            pq.ParquetFile(pa.BufferReader(flipped(data, bit)), page_checksum_verification=True).read()
-            file.write_bytes(flipped(data, bit))
-            return data
-    raise AssertionError("Arrow notices every flip")
 
 
 async def answers(journal, caches, sent=ALL):

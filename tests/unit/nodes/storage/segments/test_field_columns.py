@@ -9,7 +9,7 @@ import pytest
 from common.protocol.log_message import canonical
 from nodes.storage.segments.arrow import json_field_conversion
 from nodes.storage.segments.parquet import field_columns
-from tests.unit.nodes.storage.segments.test_json_field_conversion import NUMBERS, PIECES
+from tests.support.storage.json_values import NUMBERS, PIECES
 
 NAMES = ["a", "A", "", "field.a", "layout", 'q"', "\\", "n\0", "é😀", ',"', '":']
 NOT_CANONICAL = ["{}", '{"a": 1}', '{"a":"\\u0041"}', '{"a":["b"]}', '{"a":1,"a":2}', '{"x":1,"x":"2"}']

@@ -12,9 +12,9 @@ from nodes.storage.maintenance.compaction import old_index_upgrades
 from nodes.storage.maintenance.compaction.old_index_upgrades import RETRY_S, Preloader, UnindexedSegments
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
+from tests.support.storage.merge_plans import NO_LARGE, add, listing, names
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbours
-from tests.unit.nodes.storage.segments.test_merge_planner import NO_LARGE, add, listing, names
 
 SIZES = NO_LARGE._replace(indexed_rows=50)
 CURRENT = SimpleNamespace(preload=lambda: 10, has_tried_numbers=True)

@@ -17,29 +17,13 @@ from nodes.storage.maintenance.damage import file_checks
 from nodes.storage.maintenance.seal import sealer, unsealed_backlog
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, commit_own, range_of
+from tests.support.storage.jobs import in_background, now_s, numbers_in_files, with_file
+from tests.support.storage.merge_plans import PAIRS, add, listing, names
+from tests.support.storage.upkeep import ENTRIES, IDS, SIZES, in_memory
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbours
 from tests.unit.nodes.storage.segments.journals import erase
-from tests.unit.nodes.storage.segments.test_jobs import with_file
-from tests.unit.nodes.storage.segments.test_merge_planner import PAIRS, add, listing, names
-from tests.unit.nodes.storage.segments.test_sealer import numbers_in_files
-from tests.unit.nodes.storage.segments.test_upkeep import ENTRIES, IDS, SIZES, in_memory
 from tests.unit.nodes.storage.tiers import sent
-
-
-@contextlib.contextmanager
-def in_background(job):
-    """Run a coroutine during the block. It must not end by itself."""
-    task = asyncio.create_task(job)
-    try:
-        yield
-    finally:
-        was_running = task.cancel()
-    assert was_running
-
-
-def now_s():
-    return asyncio.get_running_loop().time()
 
 
 async def with_idle_jobs(monkeypatch):

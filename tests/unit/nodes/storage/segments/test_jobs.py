@@ -24,20 +24,11 @@ from nodes.storage.value_types import ALL_IDS, KEY_S, Range
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, claim_of_key, commit_own, range_of
 from tests.support.nodes.memory import MemoryJournal
+from tests.support.storage.jobs import listed, numbers_in_files, with_file
+from tests.support.storage.upkeep import ENTRIES, IDS, SIZES, in_memory, lose, with_two_files
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.entries import as_object, neighbours
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything
-from tests.unit.nodes.storage.segments.test_merging import listed
-from tests.unit.nodes.storage.segments.test_sealer import numbers_in_files
-from tests.unit.nodes.storage.segments.test_upkeep import ENTRIES, IDS, SIZES, in_memory, lose, with_two_files
-
-
-async def with_file(*ranges):
-    """A journal that has sealed some ranges, and the name of its first file."""
-    journal = in_memory()
-    await journal.commit(ranges, None)
-    await journal.engine.sealer.seal_all()
-    return journal, min(journal.tables.folder.files)
 
 
 def oldest_sources(journal, **limits):

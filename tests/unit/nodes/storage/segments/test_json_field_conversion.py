@@ -10,9 +10,7 @@ from common.protocol.log_message import Message, canonical
 from common.query.values.text_normalisation import as_text
 from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.segments.arrow import json_field_conversion as field_arrays
-
-PIECES = [*'",:\\{}\n\0\x1f\x7faA1é😀', ',"', '":', "\\u0041", "true"]
-NUMBERS = [1, 1.0, -0.0, 1e30, 2**80, True, False]
+from tests.support.storage.json_values import NUMBERS, PIECES
 
 
 @pytest.mark.sampled

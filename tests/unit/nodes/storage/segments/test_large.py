@@ -18,8 +18,8 @@ from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.value_types import Range
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, expire, range_of, sealed_texts
+from tests.support.storage.jobs import listed, seal_each
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, erase, everything, files, messages, sealing
-from tests.unit.nodes.storage.segments.test_merging import listed, seal_each
 
 ALL = messages(220)
 

@@ -1,45 +1,19 @@
 """Where the planner looks for merges. The catalog has entries without files, and a full segment has 100 messages."""
 
 import asyncio
-from functools import partial
 
 import pytest
 
 from nodes.storage.db.metadata_tables import RECENT_AFTER, raise_meta_number
-from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction import merge_planner
 from nodes.storage.maintenance.compaction.merge_planner import UNSEEN_S, MergePlanner
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.value_types import hour_of
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, commit_own, range_of
+from tests.support.storage.merge_plans import PAIRS, add, listing, names
+from tests.support.storage.upkeep import ENTRIES, IDS
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbours
-from tests.unit.nodes.storage.segments.test_merge_policy import LIMITS
-from tests.unit.nodes.storage.segments.test_upkeep import ENTRIES, IDS, in_memory
-
-NO_LARGE = LIMITS._replace(large_parts=1)
-PAIRS = LIMITS._replace(large_parts=2, unmerged=2)  # A large segment is two full ones, and the newest two stay.
-
-
-async def add(journal, *segments):
-    """List entries, with sums that count their messages."""
-    for segment in segments:
-        sums = [(hour_of(segment.first_id), segment.messages, 0)]
-        await journal.engine.in_transaction(partial(LogWriter.add, segment=segment, spans=[], sums=sums))
-
-
-async def listing(*segments, sizes=NO_LARGE):
-    """A journal that had these entries when it was opened."""
-    journal = in_memory(sizes)
-    await add(journal, *segments)
-    for changed in journal.engine.segments.changed.values():
-        changed.take()
-    return journal
-
-
-def names(segments):
-    return {segment.name for segment in segments}
 
 
 async def planned(planner, *, eager=False, **options):

@@ -11,10 +11,10 @@ from nodes.storage.maintenance.compaction.merge_policy import (
     is_large,
     rewrite_of,
 )
-from nodes.storage.value_types import ALL_IDS, IdRange, SegmentLimits
+from nodes.storage.value_types import ALL_IDS, IdRange
+from tests.support.storage.merge_plans import LIMITS
 from tests.unit.nodes.storage.segments.entries import entry, id_of, neighbours
 
-LIMITS = SegmentLimits(segment_rows=100, segment_bytes=10_000, large_parts=4)
 DAY_S = 86_400
 
 

@@ -1,37 +1,21 @@
 """Segments are ordered by time, whatever the order of arrival was."""
 
-import itertools
-
 import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import Tier
 from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import check_journal, range_of
+from tests.support.storage.jobs import listed, seal_each
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, everything, messages, sealing
 
 LIMITS = SegmentLimits(segment_rows=100, group_rows=25, block_rows=50, large_parts=1)
 YEAR_S = 365 * 86_400
 
 
-async def listed(journal):
-    """The entries of all files, by their first ids."""
-    entries = await journal.engine.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.FILE)))
-    return sorted(entries, key=lambda segment: segment.first_id)
-
-
 def depth(segments):
     """The largest number of segments that a read by id must open."""
     return max(sum(one.first_id <= other.first_id <= one.last_id for one in segments) for other in segments)
-
-
-async def seal_each(journal, batches):
-    """Commit and seal some batches, one after the other."""
-    for after, batch in zip(itertools.accumulate(map(len, batches), initial=0), batches, strict=False):
-        await journal.commit([range_of(batch, after=after)], None)
-        await journal.engine.sealer.seal_all()
 
 
 @pytest.mark.slow

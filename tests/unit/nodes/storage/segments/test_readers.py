@@ -30,8 +30,8 @@ from nodes.storage.segments.reader_interface import Probe
 from nodes.storage.value_types import ABOVE_ALL, RECORD_COLUMNS, Cutoff, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, packed_range
 from tests.support.nodes.memory import MemoryFolder, MemoryTables
+from tests.support.storage.damage import earlier_format, flipped
 from tests.unit.nodes.storage.segments.journals import messages
-from tests.unit.nodes.storage.segments.test_damage import earlier_format, flipped
 
 MESSAGES = messages(6)
 IDS = [message.id for message in MESSAGES]

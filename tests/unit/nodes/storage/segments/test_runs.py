@@ -20,33 +20,12 @@ from nodes.storage.segments.arrow import merging
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.entries import bare
-from tests.support.nodes.journals import ORIGIN, check_journal, range_of, search_page
-from tests.support.nodes.runs import divided_sets, merge_to_the_end, strings_in, with_wrong_sums
-from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealing
-from tests.unit.nodes.storage.segments.test_merging import listed, seal_each
+from tests.support.nodes.journals import ORIGIN, range_of, search_page
+from tests.support.nodes.runs import divided_sets, merge_to_the_end, strings_in
+from tests.support.storage.compacted_runs import SIZES, UNEVEN, assert_whole, compacted, uneven, with_fields
+from tests.support.storage.jobs import listed, seal_each
+from tests.unit.nodes.storage.segments.journals import erase, files, messages, sealing
 from tests.unit.nodes.storage.tiers import holding, sent
-
-SIZES = SegmentLimits(segment_rows=64, large_parts=2, indexed_rows=0)  # a source needs 4 messages for its own run
-SERVICES = ["proxy"] * 27 + ["checkout"] * 3 + ["mail", "small"]
-
-
-def with_fields(count, fields_of):
-    """Messages whose fields are a function of their numbers."""
-    return [message._replace(fields=canonical(fields_of(n))) for n, message in enumerate(messages(count))]
-
-
-def uneven(number):
-    service = SERVICES[number % len(SERVICES)]
-    service = f"job-{number}" if service == "small" else service
-    return {"service": service, "pod": f"{service}-7f9c", "order": f"<{number}>"}
-
-
-UNEVEN = with_fields(128, uneven)
-
-
-async def compacted(journal, entries):
-    await seal_each(journal, [entries])
-    await journal.engine.compactor.compact()
 
 
 def services_in(file):
@@ -64,12 +43,6 @@ async def arrived(journal):
         page, after = await journal.arrivals(after, journal.last_arrival())
         read += bare(page)
     return read
-
-
-async def assert_whole(journal, entries):
-    assert entries == await everything(journal)
-    assert [] == await journal.engine.in_background(with_wrong_sums)
-    await check_journal(journal)
 
 
 @pytest.mark.slow

@@ -2,64 +2,31 @@
 
 import asyncio
 import contextlib
-import itertools
 import random
-import re
 import sqlite3
 
 import duckdb
-import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
 from common.protocol.replication import ERASURE, Record
-from nodes.storage.db import metadata_tables
 from nodes.storage.maintenance.compaction import compactor
 from nodes.storage.maintenance.seal import sealer, unsealed_backlog
-from nodes.storage.value_types import Range, SegmentLimits
-from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, execute, expire, range_of
-from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from nodes.storage.value_types import SegmentLimits
+from tests.support.nodes.journals import check_journal, claim_of_key, commit_own, execute, expire, range_of
 from tests.support.selection.cases import quick_only
+from tests.support.storage.jobs import meta, numbers_in_files, running, with_keys
 from tests.support.versions import ROOT, unpack
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, everything, files, messages, sealing
-
-
-@contextlib.contextmanager
-def running(**options):
-    """A journal in memory whose sealer and compactor run."""
-    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, **options)
-    journal.maintenance.sealing = True
-    tasks = [asyncio.create_task(job.run()) for job in (journal.engine.sealer, journal.engine.compactor)]
-    yield journal
-    assert all([task.cancel() for task in tasks])  # noqa: C419 (all are cancelled)
 
 
 async def sealed_after(journal, seconds):
     """The number of sealed messages after some time."""
     await asyncio.sleep(seconds)
     return (await journal.size()).sealed_messages
-
-
-def numbers_in_files(journal):
-    """The numbers of the `messages` whose texts are anywhere in the decoded files or their metadata."""
-    parquets = [pq.ParquetFile(pa.BufferReader(data)) for data in journal.tables.folder.files.values()]
-    text = str([(file.read().to_pydict(), file.metadata.to_dict(), file.metadata.metadata) for file in parquets])
-    return set(map(int, re.findall(r"<(\d+)>", text)))
-
-
-def meta(path):
-    """The table `meta`."""
-    with contextlib.closing(sqlite3.connect(path)) as connection:
-        return metadata_tables.meta(connection)
-
-
-def with_keys(entries):
-    """A range in which each message has a key like those of the Python client."""
-    keyed = (entry._replace(key=f"Zk3vQ8rT1mXw5LpA9cYe2Q-{n}") for n, entry in enumerate(entries))
-    return Range(ORIGIN, 0, len(entries), tuple(Record.of(entry, n, 1) for n, entry in enumerate(keyed, 1)))
 
 
 @pytest.mark.slow

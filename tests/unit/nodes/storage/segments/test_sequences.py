@@ -10,8 +10,8 @@ from nodes.storage.log import records_by_origin
 from nodes.storage.segments.file_reader import FileReader
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, commit_own, range_of
+from tests.support.storage.compacted_runs import SIZES, UNEVEN, compacted
 from tests.unit.nodes.storage.segments.journals import files, messages, sealing
-from tests.unit.nodes.storage.segments.test_runs import SIZES, UNEVEN, compacted
 
 SHUFFLED = random.Random(1).sample(UNEVEN, len(UNEVEN))
 

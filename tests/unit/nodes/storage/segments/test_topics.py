@@ -15,10 +15,10 @@ from nodes.storage.segments.catalog import Tier
 from nodes.storage.value_types import ALL_IDS, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, execute, packed_of, range_of
 from tests.support.selection.cases import quick_only
+from tests.support.storage.jobs import meta, running
+from tests.support.storage.upkeep import in_memory
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing
-from tests.unit.nodes.storage.segments.test_sealer import meta, running
-from tests.unit.nodes.storage.segments.test_upkeep import in_memory
 
 THREE = ("", "audit", "debug")
 

@@ -8,41 +8,15 @@ import pytest
 from common.errors import StoreError
 from common.protocol.log_message import canonical
 from nodes.storage.maintenance.compaction import compactor
-from nodes.storage.value_types import IdRange, SegmentLimits, hour_of
+from nodes.storage.value_types import IdRange, hour_of
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, range_of
-from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.storage.jobs import numbers_in_files, running
+from tests.support.storage.upkeep import ENTRIES, IDS, in_memory, lose, with_two_files
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.storage.segments.journals import erase, everything, messages
-from tests.unit.nodes.storage.segments.test_sealer import numbers_in_files, running
+from tests.unit.nodes.storage.segments.journals import erase, everything
 
-ENTRIES = messages(12)
-IDS = [message.id for message in ENTRIES]
 HOUR = hour_of(IDS[0])
-SIZES = SegmentLimits(segment_rows=4, block_rows=3, large_parts=2)
-
-
-def in_memory(sizes=SIZES):
-    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes)
-    journal.maintenance.sealing = True
-    return journal
-
-
-async def with_two_files(entries=ENTRIES):
-    """A journal with eight messages, and the names of its files, the older first."""
-    journal = in_memory()
-    for after in (0, 4):
-        await journal.commit([range_of(entries[after : after + 4], after=after)], None)
-        await journal.engine.sealer.seal_all()
-    return journal, sorted(journal.tables.folder.files)
-
-
-def lose(journal, name):
-    """Delete a file, and return a journal that has been opened since, so that nothing of it is cached."""
-    del journal.tables.folder.files[name]
-    reopened = MemoryJournal(journal.tables, itertools.count(200).__next__, sizes=SIZES)
-    reopened.maintenance.sealing = True
-    return reopened
 
 
 async def test_counts_and_digests_are_the_same_before_and_after_removals_reach_the_files():

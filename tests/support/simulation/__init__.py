@@ -1,0 +1,1 @@
+"""What the scripted schedules of the simulator share."""
