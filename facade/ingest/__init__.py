@@ -7,6 +7,7 @@ log's lines and objects, with their fields, level and time. `filters` mask secre
 each record its id and its key, and flattens its fields. `sending` collects the finished messages, and sends them once
 the whole body is decoded. Only `api`, which has the routes and their handlers, deals with HTTP. The protocols of other
 products are adapters with folders of their own, such as `facade.loki`. They use this package, which knows none of them.
+Commands that parse or mask in their own process use `local`.
 
 Most steps exist twice, because running Python code for each record is slow. The code for one record defines the result.
 The code for a *batch* gets the same result with operations on whole lists, and passes every special case to the code

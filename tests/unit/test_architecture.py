@@ -343,6 +343,12 @@ def test_only_the_pipeline_combines_the_steps_of_ingestion():
     assert {"facade/ingest/pipeline.py", "facade/ingest/parsing/batch_parsing.py"} == files_with(readers)
 
 
+def test_commands_use_ingestion_through_one_module():
+    imported = {name for file, name in imports() if file.startswith("scripts/") and name.startswith("facade.ingest")}
+
+    assert {"facade.ingest.local"} == imported
+
+
 def test_one_module_guesses_encodings():
     """The collector cannot import it, so it asks the same function of the standard library."""
     home = "common/text/bytes_to_text.py"

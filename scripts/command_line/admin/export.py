@@ -37,16 +37,13 @@ from common.file_helpers import arriving_lines
 from common.flow_control.batches import batched
 from common.formats import lossless_values
 from common.protocol.log_message import (
-    FIELDS_BYTES,
     Message,
     MessageId,
     Text,
-    canonical,
     content_bytes,
     raw_fields,
 )
 from common.protocol.requests_and_replies import Page
-from common.query.values.text_normalisation import SPELLINGS
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.runtime import process_setup
 from common.security import curve_keyring
@@ -54,11 +51,7 @@ from common.text.bytes_to_text import why_no_text
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client
 from facade.greenlet_scheduler import Scheduler
-from facade.ingest.encoding.fields import fields_json
-from facade.ingest.encoding.message_maker import MessageMaker
-from facade.ingest.filters.per_topic_masks_and_drops import Filters
-from facade.ingest.pipeline import IngestPipeline
-from facade.ingest.protocols.body_formats import FormatOptions
+from facade.ingest.local import fields_to_store, import_masker
 from facade.status.status_collection import StatusCollector
 from scripts.client.durations import typed_ms
 from scripts.shared import progress_bars
@@ -140,15 +133,14 @@ def _fail_if_incomplete(client: Client, outcome: str) -> None:
 
 @click.command()
 @click.option("--topic", "name", default=DEFAULT, metavar="NAME", help="The topic for lines that have none.")
-@click.option(
-    "--mask", is_flag=True, expose_value=False, help="This has no effect: an import always applies the masks."
-)
 @config_option
 def import_command(path: Path, name: str = DEFAULT) -> None:
     """Import the NDJSON of `threefold export` from stdin. Messages keep their ids, so it is safe to repeat.
 
     Secrets are masked, as in new messages.
     """
+    from facade.feature_wiring import ADAPTERS  # noqa: PLC0415 (slow to import)
+
     settings = config.load(path, os.environ)
     topic = stored_name(name)
     if not name or topic not in settings.all_topics:
@@ -156,7 +148,7 @@ def import_command(path: Path, name: str = DEFAULT) -> None:
 
     if any(filters.drop for filters in settings.filters.values()):
         click.echo("note: an import drops no messages", err=True)
-    masked = _make_masker(settings)
+    masked = import_masker(settings, [adapter.steps for adapter in ADAPTERS])
     with (
         connected(settings, path.parent) as client,
         progress_bars.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,
@@ -166,19 +158,6 @@ def import_command(path: Path, name: str = DEFAULT) -> None:
         lines = itertools.chain.from_iterable(arriving_lines(progress.chunks(sys.stdin.buffer), longest=LINE_BYTES))
         count = import_lines(client, lines, progress.count, topic=topic, declared=lowest_id_by_topic, masked=masked)
     click.echo(f"imported {count} messages", err=True)
-
-
-def _make_masker(settings: config.Config) -> Callable[[Message], Message]:
-    """Return a function that masks the secrets in a message, using the masks configured for the message's topic."""
-    from facade.feature_wiring import ADAPTERS  # noqa: PLC0415 (slow to import)
-
-    maker = MessageMaker(settings.limits)
-    filters = Filters(settings.filters, has_topics=bool(settings.topics))
-    # An import does not parse lines into fields. This tells the maskers so, which then parse a line if they need to.
-    options = FormatOptions(reads_lines=False)
-    pipelines = {topic: IngestPipeline(maker, filters, options, topic=topic) for topic in settings.all_topics}
-    steps = [adapter.steps for adapter in ADAPTERS]
-    return lambda message: pipelines[message.topic].imported(message, steps)
 
 
 def _table_export(
@@ -433,18 +412,7 @@ def _decode_line(line: str | bytes) -> list[tuple[Line, str]]:
         lossless = _lossless_decoder.decode(line)
         lossless_items = lossless if isinstance(lossless, list) else [lossless]
         fields = [item.get("fields", {}) for item in lossless_items]
-    return list(zip(items, map(_fields_to_store, fields), strict=True))
-
-
-def _fields_to_store(fields: Mapping[str, object]) -> str:
-    """Return the JSON text in which the fields of an imported message are stored.
-
-    `fields_json` may add the field SPELLINGS, which records how numbers were written, such as 19.90. The plain
-    `canonical` encoding is used instead if that field already exists, or if the text would exceed FIELDS_BYTES.
-    """
-    if SPELLINGS not in fields and len((text := fields_json(fields)).encode()) <= FIELDS_BYTES:
-        return text
-    return canonical(fields)
+    return list(zip(items, map(fields_to_store, fields), strict=True))
 
 
 def _parse_messages(

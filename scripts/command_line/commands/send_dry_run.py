@@ -3,37 +3,26 @@
 It runs the server's own ingest pipeline in this process, with the settings of a configuration file.
 """
 
-import json
 import os
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import click
-from msgspec.structs import replace
 
-from common import config, ids
+from common import config
 from common.errors import RequestError
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lossless_values import number
-from common.query.records.original_number_spellings import as_sent
 from common.query.syntax.ingestion_drop_queries import parse_drop
 from common.topics import shown_name, stored_name
-from facade.compression_and_charsets import JSON
-from facade.ingest.encoding.message_maker import LongRecord, MessageMaker
-from facade.ingest.filters.per_topic_masks_and_drops import Filters
-from facade.ingest.parsing.format_choice import FormatChoice
-from facade.ingest.pipeline import IngestPipeline
-from facade.ingest.protocols import native
-from facade.ingest.protocols.body_formats import FormatOptions
-from facade.ingest.record_types import ExactRecord, LogRecord, MemberNames
+from facade.ingest.local import FormatChoice, FormatReport, MemberNames, RecordPreview
 from scripts.client.log_record_json import KEY, MSG, TIME
 from scripts.client.printing import Format
-from scripts.command_line.commands.dry_run_format_report import FormatReport
 from scripts.command_line.commands.send_parse import format_choice
 from scripts.shared import output
 
 OUTCOMES = ("stored", "masked", "dropped", "rejected")  # a masked record is stored, too
+SUGGESTIONS = 3
 
 
 class DryRun:
@@ -60,13 +49,7 @@ class DryRun:
             raise click.UsageError(f"--drop: {error}") from error
         self._has_filters = bool(drop) or self._topic in settings.filters
 
-        # Build the same pipeline as a server would for this topic.
-        self._maker = MessageMaker(
-            settings.limits, retention_days=settings.storage.retention_days, topics=settings.topics
-        )
-        filters = Filters(settings.filters, has_topics=bool(settings.topics))
-        options = FormatOptions(reads_lines=False, drop=conditions)
-        self._pipeline = IngestPipeline(self._maker, filters, options, topic=self._topic)
+        self._preview = RecordPreview(settings, self._topic, conditions)
         self._counts = Counter[str]()
         self._catalog = FormatCatalog(settings.formats, detects=settings.storage.detect_formats)
         self._formats: FormatReport | None = None
@@ -83,21 +66,9 @@ class DryRun:
     def store(
         self, lines: Iterable[bytes], *, are_records: bool = False, **_retries: object
     ) -> Iterator[dict[str, Any]]:
-        """Yield a result for each JSON line, like `Client.store`, but store nothing.
-
-        A valid record's result has its `outcome`, and the message as it would be stored. An invalid one's result has
-        only the reason, as `message`.
-        """
+        """Yield a result for each JSON line, like `Client.store`, but store nothing."""
         member_names = MemberNames(MSG, TIME, KEY) if are_records else None
-        for line in lines:
-            try:
-                record = native.parse(JSON, line, self._maker.limits, member_names)
-                if isinstance(record, LogRecord | ExactRecord):
-                    yield self._result(record)
-                else:
-                    yield {"message": "an empty line is not stored"}
-            except RequestError as error:
-                yield {"message": str(error)}
+        return (self._preview.result(line, member_names) for line in lines)
 
     def print(self, results: Iterable[dict[str, Any]], form: Format) -> None:
         """Print each record with its outcome. Then print the totals, and advice about the configuration, on stderr."""
@@ -108,33 +79,11 @@ class DryRun:
         what = "has these settings for" if self._has_filters else "drops and masks nothing in"
         click.echo(f"note: {self._file} {what} the topic {shown_name(self._topic)}", err=True)
 
-        # `spared` counts, by format, the records that a drop query would match if that format were applied to them.
-        for name, count in self._pipeline.spared.items():
+        for name, count in self._preview.spared.items():
             advice = f"name it with --format {name}, or list your services in a table [formats.{name}]"
             click.echo(f"note: {count} more would be dropped by the fields of the format {name}; {advice}", err=True)
-        for note in self._formats.notes() if self._formats else ():
+        for note in _format_notes(self._formats) if self._formats else ():
             click.echo(f"note: {note}", err=True)
-
-    def _result(self, record: LogRecord | ExactRecord) -> dict[str, Any]:
-        """Run a record through the ingest pipeline, and return its outcome with the message that would be stored."""
-        record = replace(record, key="")
-        message, is_masked, is_dropped, is_truncated = self._pipeline.message(record)
-        if is_truncated and not is_dropped:  # It would be stored in parts, so show the first.
-            (long_record,) = self._pipeline.messages([record])
-            if isinstance(long_record, LongRecord):
-                message = long_record.parts.messages()[0]
-        outcome = "masked" if is_masked else "stored"
-        if is_dropped:
-            outcome = "dropped"
-        result: dict[str, Any] = {
-            "outcome": outcome,
-            "id": message.id,
-            "time": ids.time_text(message.id),
-            "msg": message.msg,
-        }
-        if message.fields:
-            result["fields"] = json.loads(as_sent(message.fields), parse_float=number)
-        return result
 
     def _counted(self, result: dict[str, Any]) -> dict[str, Any]:
         """Count a result's outcome, and return the result as it is printed: without an id, and with its line format."""
@@ -145,3 +94,11 @@ class DryRun:
         if self._formats and "msg" in result:
             result |= self._formats.explain(result["msg"], result.get("fields", {}))
         return result
+
+
+def _format_notes(report: FormatReport) -> Iterator[str]:
+    """Yield the closing summary: the number of records by format, and the formats that are worth trying."""
+    if report.used:
+        yield "records by format: " + ", ".join(f"{name} {count}" for name, count in report.used.most_common())
+    for name, count in report.fitting.most_common(SUGGESTIONS):
+        yield f"try --format {name}, which fits {count} of {report.tried} records that no description has read"

@@ -55,7 +55,7 @@ TOOLS = Stage(
         ),
         series(
             command("export", "$trace_id", DATA, keep="$folder/export"),
-            command("import", "", f"--mask {DATA}", stdin="$folder/export", label="of what is there"),
+            command("import", "", DATA, stdin="$folder/export", label="of what is there"),
             rounds=1,
         ),
     ],

@@ -232,18 +232,17 @@ def test_an_empty_declared_topic_and_an_undeclared_one_with_messages_can_be_expo
 
 
 @pytest.mark.parametrize(
-    ("settings", "options", "expected"),
+    ("settings", "expected"),
     [
-        ("", [], "email=ada password=*masked-v1*"),
-        ("", ["--mask"], "email=ada password=*masked-v1*"),
-        ('mask_keys = ["email"]', [], f"email={MASK} password=*masked-v1*"),
-        ("mask_secrets = false", ["--mask"], "email=ada password=hunter2"),
+        ("", "email=ada password=*masked-v1*"),
+        ('mask_keys = ["email"]', f"email={MASK} password=*masked-v1*"),
+        ("mask_secrets = false", "email=ada password=hunter2"),
     ],
 )
-def test_an_import_applies_the_masks_of_storage_to_any_topic(command, tmp_path, settings, options, expected):
+def test_an_import_applies_the_masks_of_storage_to_any_topic(command, tmp_path, settings, expected):
     (tmp_path / "config.toml").write_text(f"[topics.web]\n[storage]\n{settings}")
 
-    command("import", "--topic", "web", *options, stdin=line(ids.new_id(), "email=ada password=hunter2"))
+    command("import", "--topic", "web", stdin=line(ids.new_id(), "email=ada password=hunter2"))
 
     assert [expected] == [message["msg"] for message in objects(command("export").stdout)]
 

@@ -154,9 +154,7 @@ def test_an_undated_line_takes_the_time_of_the_previous_one_only_for_a_minute(mo
         yield b"undated\n"
 
     clock = ManualClock()
-    monkeypatch.setattr(
-        "scripts.command_line.commands.send_parse.time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns)
-    )
+    monkeypatch.setattr("facade.ingest.local.file_parser.time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns))
     results, requests = parsed(chunks(), *[{"results": [STORED]}] * 2, has_paused=True)
     list(results)
     assert has_time == bool(json.loads(requests[1].body)["_time"])

@@ -1,10 +1,10 @@
-"""Tells the user of `threefold send --dry-run` which line format has read each record, and suggests formats.
+"""Says which line format has read each record, and suggests formats.
 
 Suggestions are found by trying all known formats on the records that no format has read.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from common.formats.lines.format_schema import FORMAT_FIELD
@@ -14,26 +14,31 @@ from facade.ingest.parsing.dry_run import fitting_formats, format_name
 from facade.ingest.parsing.format_choice import FormatChoice
 
 TRIED_RECORDS = 200  # All formats are tried on so many of the records that have none.
-SUGGESTIONS = 3
 
 
 class FormatReport:
-    """Counts the formats of the records in a dry run, and the formats that would fit the unread ones."""
+    """Counts the formats of the records in a dry run, and the formats that would fit the unread ones.
+
+    Attributes:
+        used: the number of records that each format has read.
+        tried: on how many unread records all formats were tried.
+        fitting: how many of those each format fits.
+    """
 
     def __init__(self, formats: FormatChoice) -> None:
         self._formats = formats
-        self._used = Counter[str]()
-        self._fitting = Counter[str]()
-        self._tried = 0
+        self.used = Counter[str]()
+        self.fitting = Counter[str]()
+        self.tried = 0
 
     def explain(self, text: str, fields: Mapping[str, Any]) -> dict[str, str]:
-        """Return the remarks to print with a record, and count it for `notes`.
+        """Return the remarks to print with a record, and count it.
 
         The remarks are its `format`, its `level` if it has one, and `unmatched`: why the format that was chosen for it
         does not fit, if so.
         """
         name = format_name(text, fields)
-        self._used[name] += 1
+        self.used[name] += 1
         remarks = {"format": name}
         if level := level_of(text, fields):
             remarks["level"] = level
@@ -48,14 +53,7 @@ class FormatReport:
         # If no format has read the record, count those that would fit. That is slow, so only the first records are
         # tried.
         was_read = FORMAT_FIELD in fields or name == "access"
-        if not was_read and self._tried < TRIED_RECORDS:
-            self._tried += 1
-            self._fitting.update(other.name for other in fitting_formats(self._formats.catalog, text))
+        if not was_read and self.tried < TRIED_RECORDS:
+            self.tried += 1
+            self.fitting.update(other.name for other in fitting_formats(self._formats.catalog, text))
         return remarks
-
-    def notes(self) -> Iterator[str]:
-        """Yield the closing summary: the number of records by format, and the formats that are worth trying."""
-        if self._used:
-            yield "records by format: " + ", ".join(f"{name} {count}" for name, count in self._used.most_common())
-        for name, count in self._fitting.most_common(SUGGESTIONS):
-            yield f"try --format {name}, which fits {count} of {self._tried} records that no description has read"
