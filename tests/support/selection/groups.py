@@ -83,6 +83,13 @@ class GroupScheduling(LoadScopeScheduling):  # type: ignore[misc]  # pytest-xdis
         config.option.loadscopereorder = False  # the order is that of the collection
         super().__init__(config, log)
 
+    def mark_test_complete(self, node, item_index, duration=0):
+        """Also forget the finished files. After each test, pytest-xdist would look at all the tests of its process."""
+        super().mark_test_complete(node, item_index, duration)
+        work = self.assigned_work[node]
+        for scope in [scope for scope, is_done in work.items() if all(is_done.values())]:
+            del work[scope]
+
     def _split_scope(self, nodeid):  # the method that pytest-xdist documents for this
         if nodeid.startswith("tests/simulation/"):
             return nodeid

@@ -16,9 +16,8 @@ from tests.support.facades.continuations import (
     WARNING,
     XDEBUG,
 )
+from tests.support.facades.format_doors import BATCH, SENT_NS, Doors, entries_of, texts_of
 from tests.support.filtering import collect_body
-
-from .test_formats import BATCH, SENT_NS, Doors, entries_of
 
 UNDATED_ERRORS = {
     "stderr": ["PHP Fatal error:  two", "lines in /srv/pay.php on line 3", *XDEBUG],
@@ -29,10 +28,6 @@ UNDATED_ERRORS = {
         "    0.0001     397992   1. {main}() /srv/pay.php:0",
     ],
 }
-
-
-def texts_of(messages):
-    return [message["msg"] for message in messages]
 
 
 @pytest.mark.parametrize("name", ERRORS)

@@ -4,10 +4,8 @@ import json
 
 import pytest
 
+from tests.support.facades.format_doors import BATCH, Doors, texts_of
 from tests.support.filtering import collect_body
-
-from .test_continuations import texts_of
-from .test_formats import BATCH, Doors
 
 TIME = "2025-11-04T08:00:00.000Z"
 DATE = "2025-11-04 08:00:00"
