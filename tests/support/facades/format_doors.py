@@ -37,6 +37,10 @@ def entries_of(texts):
     return collect_body(b"", entries=[base64.b64encode(text.encode()).decode() for text in texts], backlog=1_000)
 
 
+def texts_of(messages):
+    return [message["msg"] for message in messages]
+
+
 def requests(texts, service="shop"):
     """For each route, the path and a function that makes the body which stores some records of a service."""
     lines = "\n".join(texts).split("\n")
