@@ -6,7 +6,7 @@ from common.protocol.admin import Compact, Compacted
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Append, Appended, Erase, Erased, Page, Read
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
-from tests.simulation import archive
+from tests.simulation import archive, mutants
 from tests.simulation.cluster import RARE_RETENTION_S, Node
 from tests.support.simulation.archive_steps import LIMITS, bucket_away, flush
 from tests.support.simulation.steps import ALL, A, B, C, on_disks, post, started
@@ -122,3 +122,15 @@ def test_a_paused_uploader_cannot_list_an_object_that_was_swept():
     assert simulation.becomes_safe(15.0)
     flush(simulation)
     assert [["first", "second"]] * 3 == [shown(simulation, address) for address in ALL]
+
+
+@mutants.shown_by(
+    {
+        "a commit does not look for sealed copies": test_a_retry_that_meets_its_archived_copy_is_one_message,
+        "reads do not apply pending erasures": test_an_erasure_holds_at_a_node_that_cannot_reach_the_bucket,
+        "an object is adopted without the join": test_a_retry_that_meets_its_archived_copy_is_one_message,
+        "orphans are swept without a manifest in between": test_a_paused_uploader_cannot_list_an_object_that_was_swept,
+    }
+)
+def test_a_broken_rule_is_found(rule, schedule):
+    mutants.assert_shown(rule, schedule)

@@ -9,6 +9,7 @@ from nodes.replication.core.effects import AppendOutcome, FindKeys
 from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT
 from registry.in_sync_replicas import InSyncDirectory
+from tests.simulation import mutants
 from tests.support.nodes.driven_core import (
     INCARNATION,
     A,
@@ -143,3 +144,28 @@ def test_a_renewal_for_another_start_of_the_registry_does_not_count():
     assert Standing.STARTING == reply.standing
     assert {} == registry.leases
     assert Standing.LISTED is registry.renew(msgspec.structs.replace(renewal, registry=reply.registry)).standing
+
+
+@mutants.shown_by(
+    {
+        "a process that stood still goes on as if it had not": (
+            test_a_process_that_stood_still_serves_nothing_before_a_registry_has_answered
+        ),
+        "records of a fenced sender are taken": test_records_of_a_fenced_sender_are_not_taken,
+        "a set of a lower term is believed": test_a_set_of_a_lower_term_is_not_believed,
+        "a member's word about the set does not count": test_a_member_tells_this_replica_that_it_was_fenced,
+        "a joiner serves before it has everything": test_a_joiner_serves_nothing_when_it_is_admitted,
+        "a joiner need not have what each listed replica had": (
+            test_a_joiner_is_listed_when_it_has_what_each_listed_replica_had
+        ),
+        "a renewal for an earlier start of a registry counts": (
+            test_a_renewal_for_another_start_of_the_registry_does_not_count
+        ),
+        "a new owner of a key does not wait for what the others have": (
+            test_a_new_owner_waits_for_what_the_last_one_sent_to_another_member
+        ),
+        "nobody tells what it is about to commit": test_a_new_owner_waits_for_what_another_member_was_about_to_commit,
+    }
+)
+def test_a_broken_rule_is_found(rule, schedule):
+    mutants.assert_shown(rule, schedule)

@@ -6,7 +6,7 @@ import pytest
 
 from common.cluster.host_roster import Roster
 from common.protocol.roster_exchange import HostEntry
-from tests.simulation import host_runs, strangers
+from tests.simulation import host_runs, mutants, strangers
 from tests.simulation.cluster import Disk
 from tests.simulation.hosts import Machine, ServedRun
 
@@ -268,3 +268,14 @@ def test_a_cluster_whose_id_is_not_final_does_not_take_that_of_a_stranger():
 
     assert all(stranger.node.disk.tables.texts for stranger in served.strangers)
     assert [] == list(strangers.leaks(served))
+
+
+@mutants.shown_by(
+    {
+        "a node keeps its first registries": test_hosts_that_join_on_both_sides_of_a_split_end_in_one_order,
+        "a newcomer serves alone": test_a_new_host_that_loses_its_peers_does_not_serve_an_empty_log,
+        "a merge ignores removals": test_a_host_that_is_removed_while_it_is_cut_off_hands_over_its_messages,
+    }
+)
+def test_a_broken_rule_is_found(rule, schedule):
+    mutants.assert_shown(rule, schedule)

@@ -1,6 +1,7 @@
 """A cluster whose nodes are all slow keeps three copies, and keeps working; see tests.simulation.overload."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -11,7 +12,7 @@ from common.protocol.requests_and_replies import Append, Appended
 from common.rpc.server import answer_request
 from nodes.replication.core.idempotency_key_owners import group_by_owner
 from nodes.replication.core.state_machine import DEFAULT
-from tests.simulation import overload
+from tests.simulation import mutants, overload
 from tests.support.simulation.steps import A, B, C, started
 
 
@@ -151,3 +152,15 @@ def test_no_seed_breaks_a_promise(first):
     results = map(overload.run, range(first, first + 12))
 
     assert {} == {result.seed: result.problems for result in results if result.problems}
+
+
+@mutants.shown_by(
+    {
+        "a repeat gets a record of its own": test_repeated_batches_write_nothing_and_get_nobody_fenced,
+        "slow commits do not lengthen the wait for peers": partial(
+            test_equally_slow_disks_stay_in_sync_and_refuse_no_post, 1
+        ),
+    }
+)
+def test_a_broken_rule_is_found(rule, schedule):
+    mutants.assert_shown(rule, schedule)

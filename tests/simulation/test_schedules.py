@@ -12,6 +12,7 @@ from common.protocol.requests_and_replies import LEASE_S, WIRE, Append, Appended
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import Range
 from tests.chaos.checker import WriteOutcome
+from tests.simulation import mutants
 from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Simulation
 from tests.simulation.world import Process, both_ways
 from tests.support.nodes.replicas import new_journal
@@ -586,3 +587,31 @@ def test_a_host_that_was_paused_with_its_clock_shows_nothing_old_for_long():
         simulation.pass_time(0.02)
         for number in range(50):
             assert simulation.read(facade=number % 2) == {"while paused"}
+
+
+@mutants.shown_by(
+    {
+        "the own disk need not confirm": test_the_last_one_writes_again_when_its_disk_has_room,
+        "an incarnation is used again": test_the_last_one_writes_again_when_its_disk_has_room,
+        "after a failed commit the numbers are used again": test_a_full_disk_leaves_the_in_sync_set_and_comes_back,
+        "survivors do not exchange what a dead peer sent": (
+            test_the_first_to_die_does_not_serve_without_later_acknowledged_records
+        ),
+        "members are dropped without a registry": (
+            test_without_a_registry_a_hung_peer_is_waited_for_as_long_as_it_may_be_listed
+        ),
+        "without a registry nobody waits for the lease": (
+            test_without_a_registry_a_hung_peer_is_waited_for_as_long_as_it_may_be_listed
+        ),
+        "a joiner is listed when it is admitted": test_a_founder_waits_for_a_replica_that_was_joining,
+        "who starts first does not wait for the others": test_one_of_three_with_an_empty_disk_waits_for_the_others,
+        "a registry answers before it knows who is in sync": (
+            test_a_starting_registry_lists_nobody_before_all_replicas_have_renewed
+        ),
+        "a registry takes whatever set it is told": test_both_sides_of_a_split_are_united,
+        "a known key is answered at once": test_a_repeated_message_is_acknowledged_when_it_is_on_every_disk,
+        "two messages with one key both stay": test_one_key_on_both_sides_of_a_split_is_one_message,
+    }
+)
+def test_a_broken_rule_is_found(rule, schedule):
+    mutants.assert_shown(rule, schedule)

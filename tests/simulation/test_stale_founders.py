@@ -1,16 +1,21 @@
 """A node with old data founds a set while the others are down. They return, and reach the registry but not it."""
 
+from functools import partial
+
 import pytest
 
 from common.alerts import rules as alert_rules
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Append, Appended
 from nodes.replication.core.state_machine import DEFAULT
+from tests.simulation import mutants
 from tests.simulation.cluster import Disk, Node
+from tests.simulation.run import run_seed
 from tests.simulation.world import both_ways
 from tests.support.simulation.stale_founders import ALL, FOUND_S, MISSED, A, B, C, serve_alone, started, write
 
 TAKE_OVER_S = DEFAULT.contest_s + 3.0
+FIRST_LASTING_SEED = 59
 
 
 def isolate(simulation, address):
@@ -182,3 +187,23 @@ def test_nodes_with_a_higher_term_join_a_stale_founder_at_once():
 
     assert simulation.becomes_safe(3.0)
     assert MISSED == simulation.read()
+
+
+def random_restarts_during_lasting_cuts():
+    """Stops at the first seed that fails. About one in seven does, so the test outlives changes of the schedules."""
+    for seed in range(FIRST_LASTING_SEED, FIRST_LASTING_SEED + 3 * 80, 3):  # those without segments are the cheapest
+        problems = run_seed(seed, light=True, lasting=True).problems
+        assert not any("a read lacks acknowledged messages" in problem for problem in problems)
+
+
+@mutants.shown_by(
+    {
+        "a stale founder keeps out complete replicas": random_restarts_during_lasting_cuts,
+        "a restart forgets who was passed over": partial(
+            test_complete_nodes_take_over_from_a_stale_founder, "it restarts", (B, C), 1
+        ),
+        "more records alone give a rank": test_unacknowledged_records_give_no_right_to_take_over,
+    }
+)
+def test_a_broken_rule_is_found(rule, schedule):
+    mutants.assert_shown(rule, schedule)

@@ -1,6 +1,7 @@
 """Scripted schedules in which retention, keys, erasures, damage and lost disks meet replication."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -21,6 +22,7 @@ from common.protocol.requests_and_replies import (
 )
 from common.query.protocol.summary_requests import Count
 from nodes.replication.core.state_machine import DEFAULT
+from tests.simulation import mutants
 from tests.simulation.cluster import Disk, Node, Simulation
 from tests.simulation.lifecycle import restore
 from tests.support.simulation.steps import ALL, HOUR_MS, A, B, C, asking, on_disks, post, start_and_wait_for, started
@@ -214,3 +216,17 @@ def test_every_kind_of_read_checks_the_session(kind):
     simulation.pass_time(0.1)
 
     assert [Code.BEHIND] == [reply.code for reply in replies]
+
+
+@mutants.shown_by(
+    {
+        "a read by position does not wait for confirmations": partial(
+            test_every_kind_of_read_waits_until_records_are_confirmed, "position"
+        ),
+        "an erasure knows only one id": partial(
+            test_an_erased_text_does_not_return_through_a_second_id, 1, merged=False
+        ),
+    }
+)
+def test_a_broken_rule_is_found(rule, schedule):
+    mutants.assert_shown(rule, schedule)

@@ -541,6 +541,37 @@ def test_each_package_has_a_folder_of_tests():
     assert [] == sorted(package for package in packages if not any((ROOT / "tests/unit" / package).rglob("test_*.py")))
 
 
+def imported_test_files(text):
+    """The names of the test files that some code imports."""
+    parsed = ast.parse("\n".join(found for found in IMPORT.findall(text) if "test_" in found))
+    paths = [f"{getattr(node, 'module', None) or ''}.{alias.name}" for node in parsed.body for alias in node.names]
+    return [name for path in paths for name in path.split(".") if name.startswith("test_")]
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "from a.test_b import c",
+        "from a import c, test_b as d",
+        "import a.test_b",
+        "import a, test_b",
+        "from .test_b import c",
+        "from .. import test_b",
+        "from a import (\n    c,  # (see below)\n    test_b,\n)",
+        "def f():\n    from a.test_b import (\n        c,\n    )",
+    ],
+)
+def test_the_import_of_a_test_file_is_noticed_in_any_spelling(code):
+    assert ["test_b"] == imported_test_files(f"from tests.latest_a import b  # for test_c\n{code}\n")
+
+
+def test_no_file_imports_a_test_file():
+    """What tests share is in tests/support, so each test file can be moved, cut or deleted alone."""
+    imported = {path: imported_test_files(path.read_text()) for path in (ROOT / "tests").rglob("*.py")}
+
+    assert {} == {path: names for path, names in imported.items() if names}
+
+
 def test_what_decides_has_neither_io_nor_clock_nor_chance():
     """The replication core and the in-sync registry are state machines, which the simulator runs as they are."""
     pure = ("nodes/replication/core/", "registry/in_sync_replicas.py")
