@@ -35,9 +35,8 @@ class TokenDigest:
 
     def content(self) -> Reply:
         """Answer ReadTokenFile. An unreadable file is a failure, because its earlier tokens stay in use."""
-        digest = self.current()
         try:
-            return FileTokens(tokens=tokens.read(self._file), digest=digest) if digest else FileTokens()
+            return FileTokens(tokens=tokens.read(self._file)) if self.current() else FileTokens()
         except ConfigError:
             return failure(Code.INVALID, "the token file is missing or invalid")
 
@@ -51,7 +50,7 @@ class TokenDigest:
             content = tokens.load(self._file)
         except ConfigError as error:
             return "" if isinstance(error.__cause__, OSError) and not self._is_required else UNREADABLE
-        # The previous release counts the scope `edit` as `read` here, and must get the same digest from the same file.
+        # Hosts of two releases compare their digests, so what is hashed must stay the same: `edit` counts as `read`.
         stored = [token.as_reader() if token.has_edit else token for token in content.token]
         rows = sorted((token.name, sorted(token.scopes), token.sha256, token.topics) for token in stored)
         # Only tokens that are limited to topics use the position key, so otherwise it may differ between hosts.

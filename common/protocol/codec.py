@@ -100,12 +100,9 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
     message_type = type(message)
     framed = copy.copy(message)  # Work on a copy. `replace` would validate the message again, which is slow.
 
-    # `v` is the oldest protocol version that can read the frame. A request's `wire` tells the newest version that the
-    # sender knows.
+    # `v` is the oldest protocol version that can read the frame.
     force_setattr(framed, "v", OLDEST_WIRE)
     force_setattr(framed, "context", context or UNSET)
-    if isinstance(framed, Request) and getattr(framed, "wire", None) is UNSET:
-        force_setattr(framed, "wire", WIRE)
     # `topic` is the last item of each tuple. It is left out for `default`, which most items have.
     for name in _lists_with_topics.get(message_type, ()):
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])

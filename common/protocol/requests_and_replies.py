@@ -43,8 +43,7 @@ LIST_BYTES = 524_288
 REPLY_BYTES = 4_194_304  # limit on one frame to a client: PAGE_BYTES, one more message, 128 bytes for each message
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
-# The highest version that the sender of a request speaks. Nothing here reads it, but the previous release sends it, and
-# omits parts of its replies to a sender that does not.
+# Nothing sends or reads it. The previous release sends it, and a request with an unknown field would be refused.
 Wire = Annotated[int, Meta(ge=OLDEST_WIRE)] | UnsetType
 Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a request
 Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as in an id
@@ -508,7 +507,7 @@ class Arrived(WireReply, frozen=True, kw_only=True):
         node, took_ms, vector: as in Page.
         truncated: retention has removed records that the position had not read.
         unmatched: the number of messages up to `next` that did not fit a stage of the search.
-        removals: for internal topics, a hash that changes whenever messages are removed from them; 0 if unknown.
+        removals: for internal topics, a hash that changes whenever messages are removed from them; otherwise 0.
     """
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]

@@ -13,7 +13,6 @@ class ReadTokenFile(WireRequest, frozen=True, kw_only=True):
 
 
 class FileTokens(WireReply, frozen=True, kw_only=True):
-    """The tokens in a host's file, and the `token_digest` of its profile. Both are empty if it has no such file."""
+    """The tokens in a host's file; none if it has no such file."""
 
     tokens: Annotated[tuple[Token, ...], Meta(max_length=MAX_TOKENS)] = ()
-    digest: Annotated[str, Meta(max_length=64)] = ""

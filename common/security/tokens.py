@@ -3,8 +3,6 @@
 Only the hashes of tokens are stored. They come from two places: a host's token file, which is reloaded when it changes,
 and *entries* in the log, which add or revoke a token for the whole cluster. A *limited* token may use only some topics,
 and the *position key* seals the read positions that such a token gets.
-
-An entry stores the scope `edit` as `read` with the flag `may_edit`.
 """
 
 import enum
@@ -95,7 +93,7 @@ class Token(Struct, frozen=True, forbid_unknown_fields=True):
         return Scope.EDIT in self.scopes
 
     def as_reader(self) -> "Token":
-        """The token as an entry stores it, with `read` in place of `edit`."""
+        """The token with `read` in place of `edit`."""
         return self._with_scope_replaced(Scope.EDIT, Scope.READ)
 
     def as_editor(self) -> "Token":
@@ -123,12 +121,12 @@ class TokenEntry(Struct, frozen=True, omit_defaults=True, tag="token"):
     """The addition or the revocation of a token for the whole cluster; see `common.client.replicated_objects`.
 
     Attributes:
-        stored: the token, whose scope `edit` the constructor moves to `may_edit`. Read `token` instead.
         author: the token or user that made the entry.
         key: in an addition, a random key. The oldest one seals positions if the token file has none.
+        may_edit: only in stored entries whose token has `read` in place of `edit`. The constructor corrects the token.
     """
 
-    stored: Token = msgspec.field(name="token")
+    token: Token
     version: str
     author: str
     is_revoked: bool = False
@@ -136,21 +134,17 @@ class TokenEntry(Struct, frozen=True, omit_defaults=True, tag="token"):
     may_edit: bool = False
 
     def __post_init__(self) -> None:
-        force_setattr(self, "may_edit", self.may_edit or self.stored.has_edit)
-        force_setattr(self, "stored", self.stored.as_reader())
+        if self.may_edit or self.token.has_edit:
+            force_setattr(self, "token", self.token.as_editor())
 
     @property
     def credential_name(self) -> str:
-        return self.stored.name
-
-    @property
-    def token(self) -> Token:
-        return self.stored.as_editor() if self.may_edit else self.stored
+        return self.token.name
 
     @property
     def name(self) -> str:
         """A revocation is an object of its own, so that no version of an addition can replace it."""
-        return f"{'revoked' if self.is_revoked else 'added'}/{self.stored.sha256}"
+        return f"{'revoked' if self.is_revoked else 'added'}/{self.token.sha256}"
 
 
 class Tokens:

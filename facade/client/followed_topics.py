@@ -51,7 +51,7 @@ class FollowedTopics(Generic[View]):
         Other requests add to the same view whenever this one waits, so copy a collection before looping over it.
         """
         copy: _Copy[View] | None = client.followed_topics.get(self)
-        if copy and copy.removals:  # A node that does not report removals sends 0, so its copy cannot be trusted.
+        if copy:
             page = self._read_on(client, copy, timing)
             if (page.removals, client.session.resets) == (copy.removals, copy.resets):
                 return copy.view

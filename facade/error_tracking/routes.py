@@ -35,7 +35,6 @@ ERROR_ROUTES = {
                         "The last two need `marks`. Except with `count`, a cut list keeps the worst and newest kinds"
                     ),
                 ),
-                "turns": (Literal["services"], "Has no effect"),
                 "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),
                 "marks": (
                     Literal["open", "hidden", "off"],

@@ -34,7 +34,7 @@ def list_messages(services: QueryServices, request: falcon.Request, response: fa
     media_type = request.client_prefers((falcon.MEDIA_JSON, compression_and_charsets.NDJSON, EVENTS))
     # A client of events that reconnects sends the id of its last event, which is a position or the id of a message.
     resumes_at_position = media_type == EVENTS and last_event_id and last_event_id.startswith(PREFIX)
-    if "position" in request.params or "since" in request.params or resumes_at_position:
+    if "position" in request.params or resumes_at_position:
         _read_from_position(services, request, response, media_type, last_event_id if media_type == EVENTS else None)
     elif media_type == EVENTS:
         _follow_by_id(services, request, response, last_event_id)
@@ -105,21 +105,17 @@ def _read_from_position(
 
     The `last_event_id` of a client that reconnects takes precedence over the position in the parameters.
     """
-    # Validate the parameters. `name` is the one under which this client gives its position.
     params = search_params.options(request.params)
-    name = "since" if "since" in params else "position"
-    if params.keys() >= {"position", "since"}:
-        raise RequestError("since is the earlier name of position: give one of them, such as position=now")
     if media_type in (EVENTS, compression_and_charsets.NDJSON):
-        query_string.refuse_unknown(params, read_from_position.STREAM_PARAMETERS, f" with {name} for {media_type}")
+        query_string.refuse_unknown(params, read_from_position.STREAM_PARAMETERS, f" with position for {media_type}")
     else:
-        query_string.refuse_unknown(params, read_from_position.PAGE_PARAMETERS, f" with {name}")
+        query_string.refuse_unknown(params, read_from_position.PAGE_PARAMETERS, " with position")
 
     seal = request.context.seal()  # It decodes the position of this client, and encodes the next one.
     position = (
         read_from_position.position(last_event_id, "Last-Event-ID", seal)
         if last_event_id
-        else read_from_position.position(params[name], name, seal)
+        else read_from_position.position(params["position"], "position", seal)
     )
     reader = _create_feed(services, request, position, params, is_live=media_type == EVENTS)
     response.cache_control = ["no-store"]
@@ -132,7 +128,7 @@ def _read_from_position(
     if media_type == compression_and_charsets.NDJSON:
         if position == NOW:
             raise RequestError(
-                f"{name}=now returns no lines; request a JSON page, whose `next` is the current position"
+                "position=now returns no lines; request a JSON page, whose `next` is the current position"
             )
         response.content_type = compression_and_charsets.NDJSON
         stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
@@ -152,7 +148,7 @@ def _read_from_position(
 
     response.set_header("X-Logging-Node", page.node)
     next_position = seal.sealed(page.next)
-    response.append_link(f"/v1/messages?{urlencode({**request.params, name: next_position}, doseq=True)}", "next")
+    response.append_link(f"/v1/messages?{urlencode({**request.params, 'position': next_position}, doseq=True)}", "next")
 
     messages = list(reader.presenter.bodies(page.entries))
     query = search_params.Query(search=reader.search, given=request.params)

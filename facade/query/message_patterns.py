@@ -57,7 +57,7 @@ from facade.query.messages_to_json import root_cause_body, service_of
 from facade.query.pattern_titles import title_of
 from facade.query.schema import ListedPattern, PatternExample, PatternList, Trend
 
-OWN_PARAMETERS = ("new_since", "top", "sort", "with", "by", "turns")
+OWN_PARAMETERS = ("new_since", "top", "sort", "with", "by")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
 TOP = 50  # A response lists this many patterns by default.
 # These are the time limits of the three steps of a request. Their sum stays below the 60 s after which proxies close a
@@ -124,9 +124,6 @@ def parse(
     by = given.get("by") or "pattern"
     if by not in ("pattern", "kind"):
         raise RequestError(f"for patterns, by must be pattern or kind, not {by[:40]!r}")
-    turns = given.get("turns", "")  # The previous release's client sends it. Services always take turns.
-    if turns not in ("", "services"):
-        raise RequestError(f"turns takes only services, not {turns[:40]!r}")
     return PatternQuestion(
         query,
         history_end,

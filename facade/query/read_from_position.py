@@ -33,8 +33,8 @@ from facade.query.schema import MessageBody
 
 WAIT_S = 60  # The parameter `wait` is at most this, because proxies close a connection that is silent for longer.
 POLL_S = 2.0  # a reader that waits asks again after this time, because its signal is lost when a node dies
-PAGE_PARAMETERS = ("position", "since", "limit", "wait", "with", *search_params.SEARCH)
-STREAM_PARAMETERS = ("position", "since", "with", *search_params.SEARCH)
+PAGE_PARAMETERS = ("position", "limit", "wait", "with", *search_params.SEARCH)
+STREAM_PARAMETERS = ("position", "with", *search_params.SEARCH)
 
 
 class Feed:

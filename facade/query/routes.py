@@ -66,7 +66,6 @@ LIST_MESSAGES = Operation(
             _Position,
             "Read in arrival order from this position: empty for the start, `now`, or an earlier `next`",
         ),
-        "since": (_Position, "The earlier name of `position`"),
         "wait": (
             Annotated[float, Meta(ge=0, le=WAIT_S)],
             "Seconds to wait for a message; only with `position`",

@@ -40,7 +40,7 @@ LIMIT = 100  # A page has this many messages by default.
 SEARCH = ("q", "contains", "field.NAME", TOPIC)  # the parameters that select messages; each may be repeated
 EXTRAS = ("error", "level", "matches", "record", "service", "text")  # what `with` can add to each message
 QUERIES = 4  # `q` may be given at most this many times.
-PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
+PARAMETERS = ("after", "limit", "from", "to", "order", "position", "wait", "with", *SEARCH)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,22 +1,18 @@
 """Sends the requests to `/v1/erasures` with which `Client` erases messages permanently, by query or by id."""
 
-import contextlib
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from .connection import LINES, Connection
-from .errors import BrokenStreamError, RefusedError
+from .errors import BrokenStreamError
 from .search import Time, path_of, time_parameters
 
 PATH = "/v1/erasures"
 COUNT_S = 600.0  # timeout for the first response, before which a server counts all matches
 IDS_AT_ONCE = 1_000  # limit of the server on one request
 MESSAGE_ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
-_WHOLE_NUMBERS = "whole_numbers"
-_QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
-_BARE_NUMBER = re.compile(r'(?<![^\s()"])-?[0-9]+(?![^\s)|])')  # It also finds some values, as in `n > 5`.
 _HEADERS = {"Content-Type": "application/json"}
 
 
@@ -25,15 +21,12 @@ def selection(
 ) -> dict[str, Any]:
     """The properties of a request that select messages."""
     limit = {} if at_most is None else {"at_most": at_most}
-    # A server on which `1001` also finds `41001` does not know this property, so it refuses and erases nothing.
-    guard = {_WHOLE_NUMBERS: True} if _BARE_NUMBER.search(_QUOTED.sub('""', query)) else {}
-    return {"query": query, **topics, **time_parameters(since, until), **limit, **guard}
+    return {"query": query, **topics, **time_parameters(since, until), **limit}
 
 
 def preview(connection: Connection, selected: dict[str, Any]) -> dict[str, Any]:
     """The response to an unconfirmed request."""
-    with _explaining_refused_numbers():
-        return connection.answer("POST", PATH, json.dumps(selected).encode(), _HEADERS, timeout_s=COUNT_S)[0]
+    return connection.answer("POST", PATH, json.dumps(selected).encode(), _HEADERS, timeout_s=COUNT_S)[0]
 
 
 def erase(
@@ -53,32 +46,16 @@ def erase(
     record: dict[str, Any] = {}  # The server streams the erasure's record as it changes. The last line counts.
     reason = "the response ended early"
     try:
-        with _explaining_refused_numbers():
-            for line in connection.lines(PATH, _HEADERS | {"Accept": LINES}, body=body, timeout_s=COUNT_S):
-                record = json.loads(line)
-                if on_progress:
-                    on_progress(record["erased"], record["messages"])
+        for line in connection.lines(PATH, _HEADERS | {"Accept": LINES}, body=body, timeout_s=COUNT_S):
+            record = json.loads(line)
+            if on_progress:
+                on_progress(record["erased"], record["messages"])
     except BrokenStreamError as error:
         reason = str(error)
     if record.get("state") != "complete":
         reason = record.get("reason") or f"the erasure is incomplete, repeat it to erase the rest: {reason}"
         raise BrokenStreamError(f"{reason} (at least {record.get('erased', 0):,} messages are erased)")
     return int(record["erased"])
-
-
-@contextlib.contextmanager
-def _explaining_refused_numbers() -> Iterator[None]:
-    """Say what it means if a server does not know the property that `selection` adds for a number."""
-    try:
-        yield
-    except RefusedError as error:
-        if f"`{_WHOLE_NUMBERS}`" not in str(error):
-            raise
-        reason = (
-            "nothing was erased, because this server also finds a number inside longer ones. Upgrade it, or erase at "
-            'an upgraded host. To erase those matches too, put each number in quotes, such as "1001"'
-        )
-        raise RefusedError(error.status, reason) from error
 
 
 def erase_ids(

@@ -9,8 +9,8 @@ from bisect import bisect_left, insort
 from collections.abc import Container, Iterator
 from typing import Any
 
+from . import saved_streams
 from .file_streams import Gap, RangeChecksum, Stream
-from .migrations import split_streams
 from .plain_or_compressed_reader import OpenFile
 from .problem_reports import printable
 from .site_name_from_path import site_of
@@ -30,7 +30,7 @@ class Catalog:
         self._by_prefix: list[tuple[str, str]] = []  # the prefix and the id of each, sorted
         self._indexed_prefixes: dict[Stream, str] = {}
         self.labels: set[str] = set()
-        for saved in split_streams.load(state):
+        for saved in saved_streams.load(state):
             self._index(loaded_stream(saved))
 
         # A state without this list has sent the logs of its sites under the files' names. Rules may rely on those.
@@ -66,7 +66,7 @@ class Catalog:
     def save(self, stream: Stream) -> None:
         """Add a stream or note that it has changed, and put it into the state."""
         self._index(stream)
-        split_streams.save(self._state, vars(stream))
+        saved_streams.save(self._state, vars(stream))
 
     def forget_oldest(self, needed: Container[Stream | None]) -> None:
         """Forget the streams without a file that exceed MAX_GONE: first the finished ones, then the longest gone.
@@ -80,7 +80,7 @@ class Catalog:
         for stream in gone[:-MAX_GONE]:
             self._unindex(stream)
             del self._by_id[stream.id]
-            split_streams.delete(self._state, stream.id)
+            saved_streams.delete(self._state, stream.id)
         self.labels = {stream.label for stream in self}
 
     def _ids_with_longer_prefix(self, prefix: str) -> list[str]:

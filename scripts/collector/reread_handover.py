@@ -17,10 +17,10 @@ from contextlib import suppress
 from pathlib import Path
 from urllib.parse import quote
 
+from . import saved_streams
 from .content_uniqueness import is_unique
 from .file_streams import Stream
 from .known_file_streams import loaded_stream
-from .migrations import split_streams
 from .plain_or_compressed_reader import OpenFile
 from .problem_reports import Reports
 from .rotated_names import unrotated
@@ -65,7 +65,7 @@ class Handover:
         streams = [stream for stream in self._tracker.streams if not stream.is_passed_over]
         if streams:
             entries = [
-                [self._topics.get(stream.pattern, ""), split_streams.for_handover(vars(stream))] for stream in streams
+                [self._topics.get(stream.pattern, ""), saved_streams.for_handover(vars(stream))] for stream in streams
             ]
             name = _HANDOVER.format(f"{secrets.token_hex(8)}@{quote(self._cluster_id(), safe='')}")
             write_file(self._state.folder / name, json.dumps(entries))
@@ -112,7 +112,7 @@ class Handover:
         self._loaded_files.add(path)
         try:
             for topic, saved in json.loads(path.read_bytes()):
-                stream = loaded_stream(split_streams.from_handover(saved))
+                stream = loaded_stream(saved_streams.from_handover(saved))
                 self._reread_streams[topic, unrotated(stream.label)].append(stream)
         except (OSError, ValueError, TypeError, LookupError) as error:
             self._reports.doubt(f"cannot read {path}, so lines that --again has stored may be stored twice: {error}")

@@ -15,7 +15,6 @@ import msgspec
 
 from common import config
 from common.config.data_folder_lookup import CONFIG, LOCK, started_with_line
-from common.config.migrations.retired_keys import spell_for_rollback
 from common.config.notify_reloading import IGNORED_EDIT
 from common.errors import FatalError
 from common.file_helpers import read_text, write_private
@@ -76,14 +75,10 @@ def write_config(
         defaults[f"notify.{name}"] = msgspec.to_builtins(type(destination)(kind=""))  # a kind is required
 
     # Write each table that has a value other than its default.
-    tables = {}
     for heading, keys in config.by_heading(msgspec.to_builtins(settings)).items():
         # A table such as [topics.web] has no default. Its empty lists count as unset.
         unset = defaults.get(heading) or {key: () if value == () else "" for key, value in keys.items()}
-        tables[heading] = {key: value for key, value in keys.items() if value != unset[key]}
-    spell_for_rollback(tables)
-    for heading, changed in tables.items():
-        if changed:
+        if changed := {key: value for key, value in keys.items() if value != unset[key]}:
             lines += ["", f"[{heading}]"]
             lines += (f"{key} = {toml_value(value).as_string()}" for key, value in changed.items())
 

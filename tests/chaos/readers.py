@@ -27,8 +27,8 @@ class Readers:
 
     def __init__(self, addresses):
         self._addresses = addresses
-        self._cursors = {"since": "", "after": ""}
-        self.got = {"since": [], "after": []}
+        self._cursors = {"position": "", "after": ""}
+        self.got = {"position": [], "after": []}
         self.imported = []
 
     @contextmanager
@@ -63,9 +63,9 @@ class Readers:
         with suppress(*CLIENT_ERRORS, KeyError), closing(HttpClient(address)) as http:
             page = http.call("GET", f"/v1/messages?limit=1000&{name}={self._cursors[name]}").document
             self.got[name] += [one["msg"] for one in page["messages"]]
-            if name == "since" or page["messages"]:
-                self._cursors[name] = page["next"] if name == "since" else page["messages"][-1]["id"]
-            return not page["more" if name == "since" else "next"]
+            if name == "position" or page["messages"]:
+                self._cursors[name] = page["next"] if name == "position" else page["messages"][-1]["id"]
+            return not page["more" if name == "position" else "next"]
         return False
 
     def _import(self, address):

@@ -142,7 +142,7 @@ def torture(faults, seed, *, hang_s, least, load=FULL, folder=None, engine=None)
             while len(recorder.reads) == before and time.monotonic() < ends:
                 recorder.read(reader)
         differing = convergence.differing(stage.cluster, set(recorder.reads[-1].texts))
-        missed, missed_by_id = (readers.missed(name, recorder.reads[-1].texts) for name in ("since", "after"))
+        missed, missed_by_id = (readers.missed(name, recorder.reads[-1].texts) for name in ("position", "after"))
     recorder.excused.update(readers.imported)
     writes, reads = recorder.history()
     writes = [*writes, *(replace(write, visible_s=visible_s) for one in stage.host_recorders for write in one.writes)]
@@ -158,7 +158,7 @@ def torture(faults, seed, *, hang_s, least, load=FULL, folder=None, engine=None)
         differing=differing,
         missing=len(stage.recorder.missing),
         missed=missed,
-        repeated=len(readers.got["since"]) - len(set(readers.got["since"])),
+        repeated=len(readers.got["position"]) - len(set(readers.got["position"])),
         missed_by_id=missed_by_id,
         errors=len(errors),
         first_error=errors[0][:300] if errors else "",

@@ -32,7 +32,6 @@ from common.protocol.cluster_identity import Profile
 from common.protocol.log_message import Message, canonical, content_bytes
 from common.protocol.packed_batch import Packed
 from common.protocol.requests_and_replies import (
-    WIRE,
     Append,
     Appended,
     Arrived,
@@ -630,7 +629,7 @@ class Facade(Host):
         with suppress(UnavailableError):
             while more:
                 began_s = self.world.now_s
-                page = await self.ask(ReadSince(position=history.position, limit=50, wire=WIRE), Arrived)
+                page = await self.ask(ReadSince(position=history.position, limit=50), Arrived)
                 history.truncated_s = self.world.now_s if page.truncated else history.truncated_s
                 history.position, more = page.next, page.more
                 for entry in page.entries:

@@ -4,7 +4,7 @@ import pytest
 
 from common.protocol.admin import Compact, Compacted, Inspect, Sealing
 from common.protocol.replication import Verify
-from common.protocol.requests_and_replies import WIRE, Code, Erase, Erased, Read
+from common.protocol.requests_and_replies import Code, Erase, Erased, Read
 from nodes.replication.permission_to_write_segments import DECIDE_S
 from nodes.replication.segment_repair import BACKOFF
 from nodes.storage.db.metadata_tables import INHERITED
@@ -121,7 +121,7 @@ def test_a_node_without_its_segments_says_so_until_a_peer_returns(sealed):
     simulation.pass_time(15.0)
 
     assert {A} == simulation.listed()
-    assert "damaged or missing" in simulation.reply_of(A, Inspect(wire=WIRE)).reason
+    assert "damaged or missing" in simulation.reply_of(A, Inspect()).reason
     assert "damaged or missing" in simulation.reply_of(A, Verify(until=simulation.new_id())).reason
     assert Code.FAILED is simulation.reply_of(A, Read(after="", limit=1_000)).code
     simulation.nodes[C].start()

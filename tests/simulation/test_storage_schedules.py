@@ -9,7 +9,6 @@ from common.errors import StoreError
 from common.protocol.admin import Inspect, Report
 from common.protocol.log_message import Message, VectorEntry
 from common.protocol.requests_and_replies import (
-    WIRE,
     Append,
     Appended,
     Arrived,
@@ -62,7 +61,7 @@ def test_what_is_acknowledged_after_retention_is_on_every_disk():
     post(simulation, "new", key="k")
     simulation.pass_time(1)
     assert [["new"]] * 3 == on_disks(simulation)
-    report = simulation.ask(Inspect(wire=WIRE), Report)
+    report = simulation.ask(Inspect(), Report)
     assert report.key_bytes > report.retention_bytes > 0
     simulation.retention_gb = 0
     wipe(simulation, C)
@@ -72,7 +71,7 @@ def test_what_is_acknowledged_after_retention_is_on_every_disk():
     assert [["exported", "late", "new"]] * 3 == on_disks(simulation)
     assert simulation.ask(Erase(id=late), Erased).known
     simulation.each(Node.kill, A, B)
-    assert simulation.ask(ReadSince(position=position, limit=9, wire=WIRE), Arrived).truncated
+    assert simulation.ask(ReadSince(position=position, limit=9), Arrived).truncated
 
 
 def test_the_decision_of_one_node_removes_messages_at_all_of_them():

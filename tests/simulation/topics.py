@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 
 from common.alerts.evaluator_protocol import Match, Matched, Watch
 from common.errors import UnavailableError
-from common.protocol.requests_and_replies import WIRE, Arrived, Page, Read, ReadSince
+from common.protocol.requests_and_replies import Arrived, Page, Read, ReadSince
 from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.protocol.search import encoded_search
 from common.query.syntax.parser import parse
@@ -53,7 +53,7 @@ class TopicReader:
         more = True
         with suppress(UnavailableError):
             while more:
-                request = ReadSince(position=self._position, limit=20, wire=WIRE, topics=self._topics)
+                request = ReadSince(position=self._position, limit=20, topics=self._topics)
                 page = await facade.ask(request, Arrived)
                 if page.truncated:
                     self._truncated_s = self._world.now_s

@@ -108,7 +108,6 @@ _PARAMETERS = {  # what follows the `=`
     "by": ["user", "salary", "@topic", "@level", "@pattern"],
     "group": ["@topic,user", "@shape(msg)"],
     "sort": ["max&by=user&of=took", *(f"new&from={time}" for time in _TIMES)],
-    "turns": ["services&sort=new"],
     "bins": ["4&of=took"],
     "top": ["1"],
     "of": ["took", "salary"],

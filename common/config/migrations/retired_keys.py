@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from common.topics import STRICT, plain_and_strict
+from common.topics import STRICT
 
 Table = Mapping[str, Any]
 
@@ -64,23 +64,3 @@ def converted(heading: str, table: Table, checked: Callable[[str, object, str], 
             value = keys.pop(retired.name)
             keys |= retired.convert(value, keys)
     return keys
-
-
-def spell_for_rollback(tables: Mapping[str, dict[str, Any]]) -> None:
-    """Rewrite the tables of serve.toml, by heading, so that they mean the same to 0.10.0.
-
-    That release falls back on this file if config.toml is invalid. By default it had no masks and detected few formats,
-    and it could not combine plain and strict names in one topic.
-    """
-    storage = tables["storage"]
-    storage.setdefault("mask_secrets", True)
-    storage.setdefault("detect_formats", True)
-    for keys in tables.values():
-        plain, strict = plain_and_strict(keys.get("mask_keys", ()))
-        if strict and not plain:
-            keys["mask_fields"] = strict
-            del keys["mask_keys"]
-
-    spellings = {name for keys in tables.values() for name in ("mask_keys", "mask_fields") if name in keys}
-    if len(spellings) <= 1 and storage.keys() & {"mask_keys", "mask_fields", "mask_patterns"}:
-        storage["masks_for_all_topics"] = True

@@ -25,7 +25,6 @@ from common.error_tracking.marks.message_kind_hashes import (
     covering_hashes,
     value_hash_of,
 )
-from common.error_tracking.migrations import stored_names
 from common.query.error_tracking import classify_record
 from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.values.text_normalisation import folded
@@ -92,7 +91,7 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
     surge_lines: int = 0
     counts_only_errors: bool = False
     surged_ms: int = 0
-    is_up_to_date: bool = msgspec.field(default=False, name=stored_names.IS_UP_TO_DATE)
+    is_up_to_date: bool = msgspec.field(default=False, name="knows_corrections")
     corrections: KindCorrections | None = None
     spares_parts: bool = False
     covers_all_copies: bool = False
@@ -181,6 +180,9 @@ def _is_tombstone(entry: MarkEntry) -> bool:
 
 MARKS = ObjectKind(TOPIC, MarkEntry, is_tombstone=_is_tombstone)
 LIMITED_MARKS = ObjectKind("_limited_marks", MarkEntry, is_tombstone=_is_tombstone)
+# No new mark is written here. A narrow mark that is stored here moves to MARKS when it is next changed.
+NARROW_MARKS = ObjectKind("_narrow_marks", MarkEntry, is_tombstone=_is_tombstone)
+MARK_STORES = (MARKS, NARROW_MARKS, LIMITED_MARKS)
 
 
 def store_of(mark: StoredMark) -> ObjectKind[MarkEntry]:

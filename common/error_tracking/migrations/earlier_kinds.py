@@ -1,7 +1,7 @@
 """Converts the marks of release 0.9.0, whose kinds later releases have divided, joined or renamed.
 
 A mark stores only the hash of its kind, so it can be converted only by way of stored lines: `kind_in_0_9` tells what
-that release called a line. The mark keeps its own hash, so that 0.10.0 still reads it as before.
+that release called a line. The mark keeps its own hash, from which its id is derived.
 """
 
 from collections.abc import Iterable, Mapping

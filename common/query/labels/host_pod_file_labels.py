@@ -9,7 +9,7 @@ import enum
 from collections.abc import Collection, Mapping
 
 from common.query.conditions.condition_tree import Builtin, Contains, Subject
-from common.query.records.service_and_host import COLLECTOR_HOST, HANDLER_HOST, SERVICE_NAME, UNKNOWN_SERVICE
+from common.query.records.service_and_host import COLLECTOR_HOST, HANDLER_HOST, SERVICE_NAME
 from common.query.values.text_normalisation import EXTRACTED
 
 HOST = "host"
@@ -32,7 +32,6 @@ class Origin(enum.StrEnum):
     """How a label ranks what is known about the origin of a record against the record's own field."""
 
     IGNORED = ""  # The label is the record's own field.
-    FALLBACK = "fallback"  # The own field wins. Only a facade of the previous release asks for this.
     PREFERRED = "preferred"  # As in Loki, the line's own value is then NAME_extracted.
     HIDING = "hiding"  # The label is absent where PREFERRED would replace the own field.
 
@@ -42,8 +41,8 @@ def inputs(name: str, origin: Origin, fields: Collection[str]) -> list[Subject]:
 
     Our collector stores these facts under other names, which COLLECTED lists, such as `k8s.pod.name` for `pod`.
     `fields` has the names that are stored. With the origin PREFERRED, the collector's value beats the record's own
-    field of that name, which is then shown as NAME_extracted. With FALLBACK, the own field wins. An empty result means
-    that the label is simply the own field.
+    field of that name, which is then shown as NAME_extracted. An empty result means that the label is simply the own
+    field.
     """
     if name == SERVICE_NAME:
         return [Builtin.SERVICE]
@@ -51,9 +50,6 @@ def inputs(name: str, origin: Origin, fields: Collection[str]) -> list[Subject]:
         name = name.removesuffix(EXTRACTED)
     if name not in COLLECTED:
         return []
-    if name == HOST and origin is Origin.FALLBACK:
-        sender_fields = [field for field in (COLLECTOR_HOST, *_SENDER_HOST_FIELDS) if field in fields]
-        return [*sender_fields, Builtin.HOST] if sender_fields else []
 
     wanted: list[str] = []
     has_collected_records = COLLECTOR_HOST in fields
@@ -74,9 +70,6 @@ def value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) ->
     value has displaced.
     """
     if name == SERVICE_NAME:
-        own_wins = own not in ("", UNKNOWN_SERVICE) and origin is not Origin.PREFERRED
-        if own_wins:
-            return own
         return values.get(Builtin.SERVICE) or own
     if name in COLLECTED:
         return _collector_label_value(name, origin, own, values)
@@ -90,7 +83,7 @@ def _collector_label_value(
 
     There may be two candidates. `logged_value` is the record's field of that name, such as pod=a. `stored_fields` may
     have what our collector has stored, such as k8s.pod.name=b. If both exist, `precedence` decides: PREFERRED gives
-    "b", HIDING gives "", and the others give "a".
+    "b", and HIDING gives "".
     """
     if precedence is Origin.HIDING:
         return "" if _value_from_collector(label, stored_fields) else logged_value
@@ -99,13 +92,7 @@ def _collector_label_value(
     sender_host = ""
     if label == HOST:
         sender_host = next(filter(None, map(stored_fields.get, _SENDER_HOST_FIELDS)), "")
-    if precedence is Origin.PREFERRED:
-        return _value_from_collector(label, stored_fields) or logged_value or sender_host
-
-    # If the collector or the sender names a host, a record without its own field gets the value of `@host`.
-    if label == HOST and (stored_fields.get(COLLECTOR_HOST) or sender_host):
-        return logged_value or stored_fields.get(Builtin.HOST, "")
-    return logged_value or _value_from_collector(label, stored_fields)
+    return _value_from_collector(label, stored_fields) or logged_value or sender_host
 
 
 def _displaced_value(label: str, precedence: Origin, stored_fields: Mapping[Subject, str]) -> str:

@@ -120,13 +120,10 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         related=related,
         approximate=bool(omissions),
         notes=[*notes, *omissions],
-        markdown="",  # Both are written from the rest of the page, below.
-        brief_markdown="",
+        markdown="",  # It is written from the rest of the page, below.
     )
     response.cache_control = ["no-store"]  # A cache would go on showing a message after it was erased.
-    markdown = markdown_of(page)
-    page = replace(page, markdown=markdown, brief_markdown=markdown)
-    json_body.answer(response, page)
+    json_body.answer(response, replace(page, markdown=markdown_of(page)))
 
 
 def _identify(reader: PageReader, selection: ErrorSelection, notes: list[str]) -> tuple[ErrorSelection, Message | None]:

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
 
-from common.errors import CostlyQueryError, NotUpgradedError, TableLimitError
+from common.errors import CostlyQueryError, TableLimitError
 from common.query.grouping.group_by_dimensions import BROWSER, CALLER, REMOTE_HOST, ROUTE, USER
 from common.query.grouping.time_buckets import trend_step_ms
 from facade.error_tracking.error_page import impact_counts
@@ -18,8 +18,7 @@ from facade.error_tracking.error_page.schema import AffectedValue
 
 # By their members in the response. The first two are cheap, because they need no stack trace.
 DIMENSIONS = {"routes": ROUTE, "browsers": BROWSER, "callers": CALLER, "remote_hosts": REMOTE_HOST}
-# This spares the lines that have none of them and no user. A node that does not know them refuses it, instead of
-# finding nothing.
+# This spares the lines that have none of them and no user.
 _HAS_ANY = f"({' OR '.join(f'{dimension} = *' for dimension in (USER, *DIMENSIONS.values()))})"
 _SUBJECT = "Callers, routes, remote hosts and browsers"
 
@@ -64,9 +63,6 @@ def _read_rows(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> t
             rows = reader.table(f"{query} {_HAS_ANY}", stages, IdBounds.of_times(*span))
             if len(rows) < MOST_GROUPS:
                 return rows, True
-    except NotUpgradedError:
-        reader.omissions.append(f"{_SUBJECT} are not counted until the hosts are upgraded.")
-        return [], False
     except (TableLimitError, CostlyQueryError):
         reader.omissions.append(f"{_SUBJECT} are too many to count; name a service or an environment.")
         return [], False

@@ -177,5 +177,3 @@ class ErrorPage(Struct, frozen=True, kw_only=True, rename={"excepted": "except"}
     approximate: Annotated[bool, Meta(description="The answer is partial, and `notes` says how")]
     notes: Annotated[list[str], Meta(description="What a reader should know about this answer, in sentences")]
     markdown: Annotated[str, Meta(description="All of this as Markdown, for a ticket or a coding agent")]
-    # The previous release's `threefold error --markdown` reads this property.
-    brief_markdown: Annotated[str, Meta(description="The same text; use `markdown`")]

@@ -8,8 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from common import ids
 from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.limited_lines import ready_for_marks
-from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark, marks_in_force
-from common.error_tracking.migrations.mark_topics import MARK_STORES
+from common.error_tracking.marks.mark_storage import MARK_STORES, MarkIndex, MarkScope, StoredMark, marks_in_force
 from common.error_tracking.tables_by_key import with_kind_keys
 from common.protocol.log_message import Message
 from common.protocol.search import Search

@@ -14,8 +14,15 @@ from msgspec.structs import replace
 
 from common import ids
 from common.client.replicated_objects import ObjectKind, new_version, next_version
-from common.error_tracking.marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark, marks_in_force, store_of
-from common.error_tracking.migrations.mark_topics import MARK_STORES
+from common.error_tracking.marks.mark_storage import (
+    MARK_STORES,
+    MARKS,
+    MarkEntry,
+    MarkScope,
+    StoredMark,
+    marks_in_force,
+    store_of,
+)
 from common.errors import MissingError, PreconditionError, RequestError
 from common.protocol.log_message import MESSAGE_BYTES
 from common.telemetry.metrics import Timing

@@ -13,7 +13,6 @@ from common.alerts.migrations.rule_encoding import RULES
 from common.error_tracking.migrations.earlier_kinds import MAY_BE_CORRECTED
 from common.errors import InvalidMessageError, RequestError, ServiceError
 from common.query.conditions.condition_tree import And, Builtin, Condition, Contains, Equals, Regex, Term, terms
-from common.query.migrations.saved_search_encoding import SEARCHES
 from common.query.pipelines.expressions import Aggregate
 from common.query.pipelines.pipeline_plans import Plan
 from common.query.protocol.search import encoded_search, staged_of
@@ -28,6 +27,7 @@ from facade.client.client import Client
 from facade.error_tracking.migrations.mark_conversion import convert_marks
 from facade.query.client.table_queries import tabulate
 from facade.query.migrations.changed_queries import IDLE_S, ChangedQueries
+from facade.query.saved_searches.storage import SEARCHES
 from facade.status.warning_types import Concern
 
 MOST_WORDS = 20  # of a kind, which are looked for in the log

@@ -6,10 +6,9 @@ from collections.abc import Iterator
 import structlog
 
 from common.client.replicated_objects import next_version
-from common.error_tracking.marks.mark_storage import MarkEntry, MarkScope
+from common.error_tracking.marks.mark_storage import MARK_STORES, MarkEntry, MarkScope
 from common.error_tracking.marks.search_conditions import service_term
 from common.error_tracking.migrations import earlier_kinds
-from common.error_tracking.migrations.mark_topics import MARK_STORES
 from common.query.conditions.message_matching import DecodedMessage
 from common.query.grouping.group_by_dimensions import PATTERN, RECORD_KEY
 from common.query.pipelines.column_types import ID

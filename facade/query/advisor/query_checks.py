@@ -313,7 +313,7 @@ def _with_wildcard_hint(
 
 def _is_first_page(parameters: query_string.Parameters) -> bool:
     """True for a request that begins at an end of its time range, and not at a cursor or a position."""
-    return {"after", "position", "since"}.isdisjoint(parameters)
+    return {"after", "position"}.isdisjoint(parameters)
 
 
 def _is_middle_page(parameters: query_string.Parameters, outcome: SearchOutcome) -> bool:

@@ -23,9 +23,8 @@ class ErasureRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"s
         bool | str, Meta(description="The `confirmation` of a preview, or true to erase whatever matches now")
     ] = False
     at_most: Annotated[int, Meta(ge=0, description="Erase nothing if more messages match")] | UnsetType = UNSET
-    whole_numbers: Annotated[
-        Literal[True], Meta(description="No effect, but a server on which `1001` also finds `41001` refuses it")
-    ] = True
+    # The previous release's client sends it with each query that has a bare number.
+    whole_numbers: Annotated[Literal[True], Meta(description="Has no effect; leave it out")] = True
 
 
 class ErasureByIds(Struct, frozen=True, forbid_unknown_fields=True):

@@ -12,15 +12,15 @@ from common.errors import RequestError, ServiceError
 from common.protocol.admin import Report
 from common.protocol.status_diagnosis import Diagnosis
 from common.query.migrations.earlier_grammar import has_new_meaning
-from common.query.migrations.saved_search_encoding import SEARCHES
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.client.client import Client
+from facade.query.saved_searches.storage import SEARCHES
 from facade.status.status_collection import ANSWER_S
 from facade.status.warning_types import Concern
 
 RECHECK_S = 2.0  # While the status names a query, or the log cannot be read, it is read again this often.
-IDLE_S = 600.0  # Otherwise only a host that is not upgraded yet, or an import, can add such a query.
+IDLE_S = 600.0  # Otherwise only an import can add such a query.
 REMEDY = "Check that each finds what you want, and save it again."
 
 

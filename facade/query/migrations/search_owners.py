@@ -6,13 +6,13 @@ import structlog
 from msgspec.structs import replace
 
 from common.errors import RequestError, ServiceError
-from common.query.migrations.saved_search_encoding import SEARCHES
 from common.query.protocol.saved_searches import StoredSearch
 from common.telemetry.metrics import Timing
 from facade.auth.cluster_token_sync import ClusterTokens
 from facade.client import replicated_objects
 from facade.client.client import Client
 from facade.query.saved_searches.owners import TOKEN_PREFIX, amend, fingerprints_of
+from facade.query.saved_searches.storage import SEARCHES
 
 log = structlog.get_logger()
 

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
 from common.query.editor.editor_outline import is_table_query
-from common.query.migrations.saved_search_encoding import SEARCHES
 from common.query.protocol.saved_searches import SearchEntry, StoredSearch
 from common.query.syntax.split_query_text import read_pipeline
 from common.security.tokens import Scope
@@ -26,6 +25,7 @@ from facade.client import replicated_objects
 from facade.query import search_params, table_handler
 from facade.query.handler_dependencies import QueryServices
 from facade.query.saved_searches import owners
+from facade.query.saved_searches.storage import SEARCHES
 
 log = structlog.get_logger()
 

@@ -8,13 +8,13 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from common.client.replicated_objects import next_version
-from common.query.migrations.saved_search_encoding import SEARCHES
 from common.query.protocol.saved_searches import SearchEntry, StoredSearch
 from common.security.tokens import Token
 from common.telemetry.metrics import Timing
 from facade.auth.principal import Principal
 from facade.client import replicated_objects
 from facade.client.client import Client
+from facade.query.saved_searches.storage import SEARCHES
 
 TOKEN_PREFIX = "token "  # noqa: S105 (begins `StoredSearch.owner`, as in the text of a Principal)
 

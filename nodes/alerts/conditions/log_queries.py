@@ -25,8 +25,7 @@ from common.client.replicated_objects import CompactedTopic, ObjectTable
 from common.error_tracking.known_kinds import FormRow, forms_plan
 from common.error_tracking.logged_copies import EVENTS, WINDOW_MS, follow_events
 from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
-from common.error_tracking.marks.mark_storage import StoredMark, marks_in_force
-from common.error_tracking.migrations.mark_topics import MARK_STORES
+from common.error_tracking.marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
 from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.log_message import NAME_CHARACTERS, Message
 from common.protocol.requests_and_replies import Page, Read

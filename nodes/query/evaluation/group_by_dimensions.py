@@ -17,7 +17,6 @@ from common.query.grouping.group_by_dimensions import (
     END,
     ERROR_PARTS,
     ESCAPES,
-    KIND,
     LEVEL,
     OF_ERRORS,
     PATTERN,
@@ -99,8 +98,6 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:  # noqa: P
         return masked_message_patterns.of_batch(batch, mask)
     if dimension in ERROR_PARTS:
         return error_dimensions.part(batch, dimension, mask)
-    if dimension == KIND:
-        return error_dimensions.kinds(batch, mask)
     if dimension in (RECORD_KIND, RECORD_KEY):
         # RECORD_KIND asks for the kind as users see it, and RECORD_KEY for its internal key, which `str` leaves as is.
         return message_kinds.of_batch(batch, mask, spelled if dimension == RECORD_KIND else str)

@@ -9,7 +9,6 @@ DAY = {"from": "$from", "to": "$to"}
 LOKI_DAY = {"start": "$from", "end": "$to"}
 # These are the defaults, but earlier releases must be told.
 RANKED = {"ranked": "true"}
-IN_TURNS = {"turns": "services"}
 ALL = '{namespace=~"travel|shop"}'
 BOOKING = '{app="booking"}'
 NDJSON = {"Accept": "application/x-ndjson"}
@@ -95,8 +94,8 @@ ROUTES = [
     route("GET /v1/completions", "count", {"q": "| stats c"}),
     route("GET /v1/language", "stats"),
     route("GET /v1/fields", "took_ms", DAY),
-    route("GET /v1/patterns", '"messages":$recent', DAY | IN_TURNS),
-    route("GET /v1/patterns", SOME, DAY | IN_TURNS | {"new_since": "12h"}, label="new ones"),
+    route("GET /v1/patterns", '"messages":$recent', DAY),
+    route("GET /v1/patterns", SOME, DAY | {"new_since": "12h"}, label="new ones"),
     route("GET /v1/error", "$kind", {"kind": "$kind", "service": "$service"}),
     route("GET /v1/compare", '"matches":[1-9]', DAY | {"q": "level>=error"}),
     route("GET /v1/changes", SOME, DAY | RANKED),

@@ -17,7 +17,6 @@ import urllib3
 
 from common.errors import PeerError, StoreError
 from common.protocol.admin import Inspect, Report
-from common.protocol.requests_and_replies import WIRE
 from common.rpc.client import ask
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db.locking_and_opening import segments_of
@@ -92,7 +91,7 @@ def wait_until_archived(cluster):
     def is_archived(number):
         node = cluster.settings.service_ips.logging_service[number - 1]
         try:
-            report = ask(cluster.transport, node, Inspect(wire=WIRE), Report, timeout_s=5)
+            report = ask(cluster.transport, node, Inspect(), Report, timeout_s=5)
             return report.archive and not report.archive.waiting and local_bytes(cluster, number) <= LOCAL_BYTES
         except (PeerError, FileNotFoundError):
             return False

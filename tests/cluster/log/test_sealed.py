@@ -170,7 +170,7 @@ def test_retention_removes_sealed_messages_at_every_node(sealed, api):
         sealed.start(NODES, quiet)
         eventually(lambda: "expired" not in str(http.read()))
         assert "young" in http.read()
-        assert http.call("GET", f"/v1/messages?since={position}").document["truncated"]
+        assert http.call("GET", f"/v1/messages?position={position}").document["truncated"]
     compact(sealed)
 
     assert "expired" not in str([eventually(lambda n=number: sealed_texts(sealed.journal(n))) for number in NODES])

@@ -5,11 +5,10 @@ import random
 from concurrent.futures import ThreadPoolExecutor
 
 import zmq
-from msgspec import UNSET, structs
 
 from common.errors import InvalidMessageError
 from common.protocol import codec
-from common.protocol.requests_and_replies import REPLY_BYTES, REQUEST_BYTES, WIRE, Failure
+from common.protocol.requests_and_replies import REPLY_BYTES, REQUEST_BYTES, Failure
 from tests.fuzz.corpus import changed, endless
 from tests.fuzz.outcome import Outcome
 
@@ -134,10 +133,7 @@ def check(frame):
     except InvalidMessageError:
         pass
     else:
-        message, context = request
-        if getattr(message, "wire", None) is UNSET:  # `encode` adds the version of this process
-            message = structs.replace(message, wire=WIRE)
-        survives((message, context), codec.decode_request(codec.encode(*request)))
+        survives(request, codec.decode_request(codec.encode(*request)))
     try:
         reply = codec.decode_reply(frame)
     except InvalidMessageError:

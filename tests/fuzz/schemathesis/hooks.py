@@ -64,10 +64,10 @@ def keep_positions_valid(_context, case, _kwargs):
     """A position is one that a facade has given, and excludes the parameters of ids; `wait` needs one."""
     if case.operation.path != "/v1/messages":
         return
-    if case.meta and case.meta.generation.mode.is_positive and {"position", "since", "wait"} & {*(case.query or {})}:
-        for name in ("after", "from", "to", "order", "position"):
+    if case.meta and case.meta.generation.mode.is_positive and {"position", "wait"} & {*(case.query or {})}:
+        for name in ("after", "from", "to", "order"):
             case.query.pop(name, None)
-        case.query.update(since="", wait=0)
+        case.query.update(position="", wait=0)
 
 
 @schemathesis.hook("before_call")

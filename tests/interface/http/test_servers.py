@@ -172,7 +172,7 @@ def test_concurrent_requests_get_their_own_responses(call):
         assert [(name, name) for name in names] == list(threads.map(round_trip, names))
 
 
-@pytest.mark.parametrize("query", ["", "?since=now"])
+@pytest.mark.parametrize("query", ["", "?position=now"])
 def test_streams_up_to_the_limit_leave_room_for_posts(call, query):
     """All followers get the message, one more is refused, and those that leave free their places."""
     call.wait_for_streams(0)
@@ -189,7 +189,7 @@ def test_a_long_poll_returns_the_next_message(call):
     """It waits without blocking the post."""
     call.wait_for_streams(0)
     with ThreadPoolExecutor(1) as thread:
-        waiting = thread.submit(call, "GET", "/v1/messages?since=now&wait=50")
+        waiting = thread.submit(call, "GET", "/v1/messages?position=now&wait=50")
         call.wait_for_streams(1)
         call("POST", "/v1/messages", json={"msg": "awaited"})
         assert ["awaited"] == [found["msg"] for found in waiting.result().json()["messages"]]
@@ -209,7 +209,7 @@ def test_a_client_that_reads_nothing_loses_its_stream(call, module_host):
     call.wait_for_streams(0)
     with socket.create_connection(split(call.address), timeout=60.0) as silent:
         silent.sendall(
-            b"GET /v1/messages?since= HTTP/1.1\r\nHost: x\r\n"
+            b"GET /v1/messages?position= HTTP/1.1\r\nHost: x\r\n"
             b"Authorization: Bearer admin\r\nAccept: text/event-stream\r\n\r\n"
         )
         assert b"HTTP/1.1 200" == silent.recv(12)

@@ -45,22 +45,6 @@ def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     return pa.array(values, pa.string()).dictionary_encode().take(indices)
 
 
-def kinds(batch: Batch, mask: pa.Array) -> pa.Array:
-    """Return the kind of each selected message (`exception_dimensions.kind_text`), as a dictionary array.
-
-    The kind joins the message's form, which is its text with the variable parts masked, with the features of its error,
-    such as the type of the exception.
-    """
-    distinct_features, cause_forms, feature_indices = features(
-        batch.as_stored(), mask, exception_dimensions.features_of
-    )
-
-    def join(form: str, index: int) -> str:
-        return exception_dimensions.kind_text(form, cause_forms[index], distinct_features[index])
-
-    return masked_message_patterns.joined(masked_message_patterns.of_batch(batch, mask), feature_indices, join)
-
-
 def features(
     batch: Batch, mask: pa.Array, read: Callable[[str, Mapping[str, str]], ErrorFeatures]
 ) -> tuple[list[ErrorFeatures], list[str], pa.Array]:

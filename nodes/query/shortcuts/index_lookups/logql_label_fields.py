@@ -8,7 +8,6 @@ each field.
 from common.query.conditions.condition_tree import Subject
 from common.query.labels.host_pod_file_labels import Origin
 from common.query.labels.loki_labels import DETECTED_LEVEL, Label
-from common.query.records.service_and_host import SERVICE_NAME, UNKNOWN_SERVICE
 from nodes.storage.search_index_exports import MOST_VALUES, Cube, PartIndex
 
 
@@ -20,22 +19,7 @@ def simplified(label: Label, part: PartIndex) -> Label:
     """
     if not label.origin or (fields := fields_in(part)) is None:
         return label
-    plain = label._replace(origin=Origin.IGNORED)
-
-    # The part has none of the fields that tell a record's origin.
-    if not label.origin_inputs(fields):
-        return plain
-
-    # A FALLBACK origin is used only where the record's own fields give no value. So it does not matter if one of them
-    # is always set. For `service_name`, Loki's placeholder for an unknown service does not count as set.
-    if label.origin is not Origin.FALLBACK or label.or_label:
-        return label
-    for field in map(str, label.sources(fields)):
-        if label.name == SERVICE_NAME and _may_be_unknown(field, part):
-            break
-        if _is_always_set(field, part):
-            return plain
-    return label
+    return label if label.origin_inputs(fields) else label._replace(origin=Origin.IGNORED)
 
 
 def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
@@ -119,13 +103,6 @@ def fields_in(part: PartIndex) -> list[str] | None:
     """The names of all fields of a part; None if its index does not list them all."""
     others = part.entry.overflow_names
     return None if others is None else [*part.entry.fields, *others]
-
-
-def _may_be_unknown(field: str, part: PartIndex) -> bool:
-    if field not in part.entry.fields:
-        return True
-    known = part.values(field)
-    return not known.is_complete or UNKNOWN_SERVICE in known.values
 
 
 def _is_always_set(field: str, part: PartIndex) -> bool:

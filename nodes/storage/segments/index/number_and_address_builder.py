@@ -64,13 +64,7 @@ class SharedFilters:
             return {stored_format.ADDRESSES: addresses, stored_format.NUMBERS: digit_sequence_bitmap.build(bits, size)}
         size += decimal_grams * BITS_PER_DECIMAL_GRAM // 8
         long_numbers = digit_sequence_bitmap.of_long_numbers(self._number_keys, size)
-
-        # The previous release uses none of these filters unless the section NUMBERS exists.
-        return {
-            stored_format.ADDRESSES: addresses,
-            stored_format.NUMBERS: id_bloom_filter.EVERYTHING,
-            stored_format.LONG_NUMBERS: long_numbers,
-        }
+        return {stored_format.ADDRESSES: addresses, stored_format.LONG_NUMBERS: long_numbers}
 
     def _add_number_keys(self, masks: ByteMasks) -> None:
         self._number_keys.append(digit_sequence_bitmap.keys_in(masks))

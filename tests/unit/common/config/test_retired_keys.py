@@ -14,12 +14,8 @@ from common.errors import ConfigError
 from common.protocol.cluster_identity import Profile
 from facade.status.differing_settings import setting_warnings
 from scripts.launcher.lock_and_config_files import write_config
-from tests.support.versions import PREVIOUS, checkout_of
+from tests.support.versions import PREVIOUS, RELEASES, checkout_of
 
-RELEASES = (
-    *("db34e4d", "50c0d90", "b5032b9", "4a33425", "7f07e3c2", "02387516"),
-    *("658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", "5b569b7d9", PREVIOUS),
-)
 RETIRED = "[storage]\nallow_rollback = false\nhot_messages = 2000\nretention_days = 3\n"
 NAMED_TABLES = {
     "topics": "[topics.audit]\nretention_days = 1\n",
@@ -39,8 +35,8 @@ COMPARED = """
 import json, pathlib, sys
 from common import config
 from common.config.settings_shared_by_hosts import SecretSources, compared_values
-settings = config.load(pathlib.Path(sys.argv[1]))
-print(json.dumps([settings.shared(), compared_values(settings, SecretSources(pathlib.Path(), {}))]))
+loaded = [config.load(pathlib.Path(file)) for file in sys.argv[1:]]
+print(json.dumps([[each.shared(), compared_values(each, SecretSources(pathlib.Path(), {}))] for each in loaded]))
 """
 
 
@@ -105,7 +101,7 @@ def test_a_row_can_map_the_key_of_each_topic_to_another(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_examples_and_every_key_of_a_release_load(tmp_path, release):
-    checkout = checkout_of(release, tmp_path)
+    checkout = checkout_of(RELEASES[release], tmp_path)
     tables = output_of(checkout, ALL_KEYS)
     (every_key := tmp_path / "config.toml").write_text(tomlkit.dumps(tables))
 
@@ -118,47 +114,23 @@ def test_the_examples_and_every_key_of_a_release_load(tmp_path, release):
 @pytest.mark.parametrize(
     "masks",
     [
-        "mask_secrets = true",
+        "",
         'mask_secrets = false\nmask_fields = ["a-b", "a"]',
-        'mask_secrets = true\nmask_keys = ["a"]\nmasks_for_all_topics = true\n[topics.web]\nmask_keys = ["b"]',
-        'mask_secrets = true\nmask_keys = ["a"]\n[topics.web]\nmask_keys = ["a"]',
+        'mask_keys = ["a"]\nmask_patterns = ["x[0-9]"]\n[topics.web]\nmask_fields = ["b"]\n[topics.audit]',
     ],
 )
-def test_the_previous_release_sees_no_difference_if_it_masks_the_same(tmp_path, previous_release, masks):
-    (file := tmp_path / "config.toml").write_text(f'{RETIRED}drop = ["noise"]\ndetect_formats = true\n{masks}')
+def test_the_previous_release_sees_no_difference_in_config_toml_or_serve_toml(tmp_path, previous_release, masks):
+    (file := tmp_path / "config.toml").write_text(f'{RETIRED}drop = ["noise"]\n{masks}')
     settings = config.load(file)
     values = compared_values(settings, SecretSources(tmp_path, {}))
+    served = write_config(tmp_path, settings)
+    assert settings == config.load(served)
 
-    previous_summary, previous_values = output_of(previous_release, COMPARED, file)
+    (previous_summary, previous_values), (served_summary, _) = output_of(previous_release, COMPARED, file, served)
     profiles = {
         "old": Profile(name="old", settings=previous_summary, values=previous_values),
         "new": Profile(name="new", settings=settings.shared(), values=values),
     }
 
     assert [] == list(setting_warnings(profiles))
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "tables",
-    [
-        {},
-        {"storage": {"mask_secrets": False}},
-        {"storage": {"mask_fields": ["a"]}, "topics": {"web": {"mask_fields": ["b"]}, "audit": {}}},
-        {"storage": {"mask_keys": ["a"], "mask_patterns": ["x[0-9]"]}, "topics": {"web": {}}},
-    ],
-)
-def test_serve_toml_has_the_same_masks_for_both_releases(tmp_path, previous_release, tables):
-    settings = config.check(tables)
-
-    file = write_config(tmp_path, settings)
-
-    assert settings == config.load(file)
-    assert settings.shared() == output_of(previous_release, COMPARED, file)[0]
-
-
-@pytest.mark.slow
-def test_the_previous_release_opens_a_serve_toml_with_both_kinds_of_names(tmp_path, previous_release):
-    settings = config.check({"storage": {"mask_fields": ["a"]}, "topics": {"web": {"mask_keys": ["b"]}}})
-
-    assert output_of(previous_release, COMPARED, write_config(tmp_path, settings))
+    assert settings.shared() == served_summary

@@ -93,11 +93,11 @@ sender = {"node": names, "incarnation": numbers}
 state = {**sender, "in_sync": in_sync, "vector": version_vectors, "pending": version_vectors, "watermark": numbers}
 requests = st.one_of(
     st.just(Ping()),
-    st.just(Inspect(wire=requests_and_replies.WIRE)),
+    st.just(Inspect()),
     st.just(ListLeases()),
     st.just(Describe()),
     st.builds(Lookup, name=names),
-    st.builds(Register, name=names, address=names, wire=st.just(requests_and_replies.WIRE)),
+    st.builds(Register, name=names, address=names),
     st.builds(Deregister, name=names, address=names),
     st.builds(
         Append,
@@ -113,7 +113,7 @@ requests = st.one_of(
         session=version_vectors,
         topics=st.none() | st.lists(topics, max_size=3).map(tuple),
     ),
-    st.builds(Tail, journal=names, after=numbers, wire=st.just(requests_and_replies.WIRE)),
+    st.builds(Tail, journal=names, after=numbers),
     st.builds(
         Join, **sender, in_sync=in_sync, vector=version_vectors, wants_records=st.booleans(), can_serve=st.booleans()
     ),
@@ -128,9 +128,7 @@ requests = st.one_of(
         records=records,
         watermark=numbers,
     ),
-    st.builds(
-        Renew, **sender, registry=numbers, in_sync=in_sync, ready=st.booleans(), wire=st.just(requests_and_replies.WIRE)
-    ),
+    st.builds(Renew, **sender, registry=numbers, in_sync=in_sync, ready=st.booleans()),
     st.builds(Fence, **sender, targets=st.lists(identities, max_size=3).map(tuple)),
     st.builds(Admit, **sender, joiner=identities),
     st.builds(Bootstrap, **sender, term=numbers, members=st.lists(identities, min_size=1, max_size=3).map(tuple)),
@@ -302,8 +300,12 @@ def test_a_failure_keeps_a_cause_that_only_a_later_release_knows():
     assert "of-a-later-release" == codec.decode_reply(msgpack.packb(frame)).cause
 
 
-def test_a_request_names_its_wire_version_so_that_the_previous_release_answers_in_full():
-    assert requests_and_replies.WIRE == frame_of(READ)["wire"]
+def test_the_field_wire_of_the_previous_release_is_accepted_but_not_sent():
+    frame = frame_of(READ)
+    assert "wire" not in frame
+
+    request, _ = codec.decode_request(msgpack.packb(frame | {"wire": 7}))
+    assert frame | {"wire": 7} == frame_of(request)
 
 
 def test_a_frame_may_have_exactly_its_limit(monkeypatch):

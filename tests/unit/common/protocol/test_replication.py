@@ -46,7 +46,6 @@ def test_the_largest_in_sync_set_fits_a_frame():
         registry=LARGEST,
         in_sync=in_sync,
         ready=True,
-        wire=requests_and_replies.WIRE,
     )
 
     frame = codec.encode(renew)

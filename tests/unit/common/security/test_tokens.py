@@ -4,6 +4,7 @@ import subprocess
 import sys
 import tomllib
 
+import msgspec
 import pytest
 
 from common.cluster.token_file_digest import UNREADABLE, TokenDigest
@@ -140,6 +141,16 @@ def write_editor_as_0_8(file):
     """Write a file with the token `ada`, whose scope `edit` is in a comment."""
     tokens.write(file, [token_named("ada")])
     file.write_text(f'{file.read_text()}# may_edit = "{digest_of("ada")}" (this comment turns read into edit)\n')
+
+
+def test_an_entry_stores_the_scope_edit_and_reads_it_from_the_flag_may_edit_too():
+    editor = token_named("ada", (Scope.EDIT,))
+    written = msgspec.to_builtins(TokenEntry(editor, "1", "me"))
+    flagged = msgspec.to_builtins(TokenEntry(token_named("ada"), "1", "me")) | {"may_edit": True}
+
+    assert "may_edit" not in written
+    assert editor == msgspec.convert(written, TokenEntry).token
+    assert editor == msgspec.convert(flagged, TokenEntry).token
 
 
 def test_a_position_key_in_a_comment_is_read_and_outlasts_a_rewrite(tmp_path):

@@ -79,23 +79,10 @@ def test_a_full_list_of_errors_drops_rows_of_the_largest_service(store, get, mar
     assert answer["more_patterns"]
 
 
-def test_the_parameter_turns_is_accepted_and_changes_nothing(store, get):
-    store(lines("billing", LEDGER, [1], level="error"), noise("page", 60))
-
-    assert get("patterns", top=5, turns="services", **ERRORS) == get("patterns", top=5, **ERRORS)
-
-
 def test_services_also_take_turns_in_a_list_by_count(store, get):
     store(lines("billing", LEDGER, [1], level="error"), noise("page", 9, repeats=2))
 
     assert services_of(get("patterns", top=3, **{**ERRORS, "sort": "count"})) == ["page", "page", "billing"]
-
-
-def test_turns_of_anything_else_are_refused(http):
-    response = http.simulate_get("/v1/patterns", params={"turns": "hosts"})
-
-    assert response.status_code == 400
-    assert "services" in response.text
 
 
 @pytest.mark.parametrize("marks", [{}, {"marks": "open"}])

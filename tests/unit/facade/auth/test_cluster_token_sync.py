@@ -7,7 +7,6 @@ import pytest
 
 from common import ids
 from common.client import token_cache_file
-from common.protocol.admin import Inspect, Report
 from common.protocol.read_position import BEGINNING
 from common.protocol.requests_and_replies import Code, ReadSince, failure
 from common.protocol.token_files import FileTokens, ReadTokenFile
@@ -350,23 +349,17 @@ def test_a_revocation_outlasts_a_restore_while_the_copy_is_unreadable(system, tm
     assert [401, 200] == server.statuses("leaked", "root")
 
 
-@pytest.mark.parametrize(("digest", "unconfirmed"), [("same", None), ("other", [OTHER_REGISTRY])])
-def test_a_host_that_tells_only_the_digest_of_its_file_counts_if_another_has_that_file(
-    system, server, monkeypatch, digest, unconfirmed
-):
-    """So a revocation succeeds during an upgrade."""
+def test_a_revocation_names_the_host_whose_token_file_is_invalid(system, server, monkeypatch):
     call = system.transport.call
 
     def answer(address, request, **options):
         if isinstance(request, ReadTokenFile):
-            elsewhere = FileTokens(tokens=(Token("ci", (Scope.READ,), digest_of("ci")),), digest="same")
-            return failure(Code.INVALID, "unknown type") if address == OTHER_REGISTRY else elsewhere
-        if isinstance(request, Inspect) and address == OTHER_REGISTRY:
-            return Mock(Report, profile=Mock(token_digest=digest))
+            elsewhere = FileTokens(tokens=(Token("ci", (Scope.READ,), digest_of("ci")),))
+            return failure(Code.INVALID, "the token file is invalid") if address == OTHER_REGISTRY else elsewhere
         return call(address, request, **options)
 
     monkeypatch.setattr(system.transport, "call", answer)
     response = server.ask("DELETE", "/v1/tokens/ci").json
 
     assert ["revoked"] == [token["state"] for token in response["tokens"]]
-    assert unconfirmed == response.get("unconfirmed")
+    assert [OTHER_REGISTRY] == response["unconfirmed"]

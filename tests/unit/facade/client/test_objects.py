@@ -2,7 +2,6 @@
 
 import pytest
 from msgspec import Struct
-from msgspec.structs import replace
 
 from common import ids
 from common.client.replicated_objects import KEEP_MS, ObjectKind, new_version
@@ -125,17 +124,7 @@ def test_a_save_reads_only_what_has_changed(client, monkeypatch):
     assert 30 == len(read_messages)
 
 
-@pytest.mark.parametrize("reports_removals", [True, False], ids=["this release", "the previous release"])
-def test_a_removal_is_seen_although_another_host_has_compacted_its_tombstone_away(
-    client, monkeypatch, reports_removals
-):
-    if not reports_removals:
-        readsince = ForgettingNode.readsince
-
-        async def without_removals(node, request):
-            return replace(await readsince(node, request), removals=0)
-
-        monkeypatch.setattr(ForgettingNode, "readsince", without_removals)
+def test_a_removal_is_seen_although_another_host_has_compacted_its_tombstone_away(client):
     long_ago_ms = ids.now_ms() - 2 * KEEP_MS
     put(client, "a", "removed later", ids.first_id(long_ago_ms))
     put(client, "b", "kept")

@@ -7,9 +7,8 @@ import pytest
 
 from common import ids
 from common.error_tracking.marks.error_states import Occurrences, state_and_marks
-from common.error_tracking.marks.mark_storage import TOPIC, MarkScope, StoredMark
+from common.error_tracking.marks.mark_storage import NARROW_MARKS, TOPIC, MarkScope, StoredMark
 from common.error_tracking.marks.message_kind_hashes import hash_of
-from common.error_tracking.migrations.mark_topics import NARROW_MARKS
 from common.protocol.log_message import Message, canonical
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects

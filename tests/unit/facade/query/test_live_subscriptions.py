@@ -200,22 +200,21 @@ def overtaken(system, feed):
     return position
 
 
-@pytest.mark.parametrize("name", ["position", "since"])
-def test_pages_and_lines_tell_of_a_gap(system, http, overtaken, name):
+def test_pages_and_lines_tell_of_a_gap(system, http, overtaken):
     """Also if no message follows it. Every line is still a message, and other pages have no new member."""
     get = partial(http.simulate_get, "/v1/messages")
-    page = get(params={name: overtaken, "wait": "60"})
+    page = get(params={"position": overtaken, "wait": "60"})
     assert [] == page.json["messages"]
     assert page.json["truncated"] is True
-    assert f"{name}={page.json['next']}" in page.headers["Link"]
-    assert {"messages", "next", "more"} == get(params={name: page.json["next"]}).json.keys()
+    assert f"position={page.json['next']}" in page.headers["Link"]
+    assert {"messages", "next", "more"} == get(params={"position": page.json["next"]}).json.keys()
 
     system.store_message("a")
     system.store_message("b")
-    lines = get(params={name: overtaken}, headers={"Accept": "application/x-ndjson"})
+    lines = get(params={"position": overtaken}, headers={"Accept": "application/x-ndjson"})
     assert "true" == lines.headers["X-Truncated"]
     assert [True, None] == [json.loads(line).get("truncated") for line in lines.text.splitlines()]
-    assert 400 == get(params={"position": "now", "since": "now"}).status_code
+    assert 400 == get(params={"since": "now"}).status_code
 
 
 def test_events_tell_of_a_gap(system, feed, overtaken):

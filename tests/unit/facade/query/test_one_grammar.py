@@ -12,13 +12,13 @@ from common.alerts.rules import RuleEntry
 from common.client.replicated_objects import new_version
 from common.errors import QueryError
 from common.query.migrations.earlier_grammar import has_new_meaning
-from common.query.migrations.saved_search_encoding import SEARCHES
 from common.query.protocol.saved_searches import SearchEntry, StoredSearch
 from common.query.protocol.search import staged_of
 from common.query.syntax.parser import parse_table
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.query.migrations.changed_queries import ChangedQueries
+from facade.query.saved_searches.storage import SEARCHES
 from scripts.client import Client, RefusedError
 from scripts.mcp_server.tools import Tools
 from tests.support.alert_api import DESTINATIONS, earlier_rule

@@ -9,7 +9,6 @@ from common.alerts.rules import RuleEntry
 from common.client.replicated_objects import new_version
 from common.query.conditions import bare_numbers, numeric_search_terms
 from common.query.migrations.earlier_grammar import has_new_meaning, with_quoted_numbers
-from common.query.migrations.saved_search_encoding import SEARCHES
 from common.query.protocol.saved_searches import SearchEntry, StoredSearch
 from common.query.syntax.conditions import ConditionParser
 from common.query.syntax.parser import parse_table
@@ -17,7 +16,7 @@ from common.query.syntax.split_query_text import read_pipeline
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.query import counts, paging
-from scripts.client import erasures
+from facade.query.saved_searches.storage import SEARCHES
 from tests.support.alert_api import DESTINATIONS, earlier_rule
 from tests.unit.facade.query.conftest import limit_scans
 
@@ -136,13 +135,12 @@ PIECES = (
 )
 
 
-def test_quotes_give_any_query_its_earlier_meaning_and_the_client_notices_each_bare_number(monkeypatch):
+def test_quotes_give_any_query_its_earlier_meaning(monkeypatch):
     rng = random.Random(1)
     queries = (" ".join(rng.choices(PIECES, k=rng.randint(1, 5))) for _ in range(600))
     valid = [query for query in queries if not read_pipeline(query, has_topics=False).mistake]
     with_numbers = list(filter(bare_numbers.spans, valid))
     assert len(with_numbers) > 100
-    assert all("whole_numbers" in erasures.selection(query, {}, "", "") for query in with_numbers)
 
     unchanged = [query for query in valid if not has_new_meaning(query)]
     today = {query: parse_table(with_quoted_numbers(query))[:2] for query in unchanged}

@@ -9,7 +9,7 @@ import pytest
 from common.ids import last_id
 from common.protocol.log_message import Message, VectorEntry
 from common.protocol.read_position import Position
-from common.protocol.requests_and_replies import PAGE_MESSAGES, TAIL_S, WIRE, Read, ReadSince, ReadTotal, Tail, Total
+from common.protocol.requests_and_replies import PAGE_MESSAGES, TAIL_S, Read, ReadSince, ReadTotal, Tail, Total
 from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.summary_requests import Count
 from nodes.handlers import reads
@@ -83,7 +83,7 @@ async def test_a_read_by_position_continues_where_the_last_one_ended():
 @in_virtual_time
 async def test_a_long_poll_waits_only_at_the_end_of_a_journal_that_it_knows():
     node, clock = await Node.with_texts(), asyncio.get_running_loop().time
-    behind = await node.handler.tail(Tail(journal=node.journal.name, after=2, wire=WIRE))
+    behind = await node.handler.tail(Tail(journal=node.journal.name, after=2))
     assert TEXTS[2:] == texts_of(behind)
     assert SESSION == behind.vector
     await node.handler.tail(Tail(journal="another", after=3))
@@ -97,7 +97,7 @@ async def test_a_long_poll_waits_only_at_the_end_of_a_journal_that_it_knows():
 async def test_a_long_poll_by_position_waits_for_confirmations_and_says_if_more_follows(monkeypatch):
     monkeypatch.setattr(reads, "PAGE_MESSAGES", 2)
     node = await Node.with_texts()
-    tailed = await node.handler.tail(Tail(journal="", after=0, prefetch=Position({}).text(), wire=WIRE))
+    tailed = await node.handler.tail(Tail(journal="", after=0, prefetch=Position({}).text()))
 
     assert TEXTS[:2] == texts_of(tailed)
     assert tailed.more

@@ -17,7 +17,6 @@ from common.protocol.log_message import Message, VectorEntry
 from common.protocol.read_position import Position
 from common.protocol.requests_and_replies import (
     TAIL_S,
-    WIRE,
     Append,
     Appended,
     Code,
@@ -220,7 +219,7 @@ async def test_a_node_shows_a_topic_only_to_requests_for_it(logged):
         assert ["text of ", None, None] == [line.get("msg") for line in logged if line["event"] == "stored"]
 
         tail = Tail(journal=one.journal.name, after=0)
-        prefetching = replace(tail, prefetch=Position({}).text(), wire=WIRE)
+        prefetching = replace(tail, prefetch=Position({}).text())
         for request in (Read(after="", limit=10), tail, prefetching):
             for topics, expected in {None: ["", "audit"], ("audit",): ["audit"], ("_own",): ["_own"], (): []}.items():
                 reply = await one.node.handle(replace(request, topics=topics))
@@ -552,12 +551,10 @@ async def test_a_follower_begins_at_the_end_of_the_log():
 async def test_a_long_poll_also_reads_from_a_position():
     """So following by position costs one request for each batch."""
     async with on() as one:
-        begin = await one.node.handle(Tail(journal="", after=0, prefetch="now", wire=WIRE))
+        begin = await one.node.handle(Tail(journal="", after=0, prefetch="now"))
         entries = await appended(one, "a", "b")
-        tailed = await one.node.handle(
-            Tail(journal=begin.journal, after=begin.next, prefetch=begin.position, wire=WIRE)
-        )
-        rest = await one.node.handle(Tail(journal="", after=0, prefetch=tailed.positions[0], wire=WIRE))
+        tailed = await one.node.handle(Tail(journal=begin.journal, after=begin.next, prefetch=begin.position))
+        rest = await one.node.handle(Tail(journal="", after=0, prefetch=tailed.positions[0]))
         assert entries == bare(tailed.entries)
         assert entries[1:] == bare(rest.entries)
 
@@ -657,7 +654,7 @@ async def test_a_reader_by_position_is_told_that_retention_has_removed_what_it_h
         position = (await one.node.handle(ReadSince(position="", limit=9))).next
         (removed,) = await appended(one, "removed")
         await expire(one.journal, one.replicator, removed.id)
-        tail = Tail(journal="", after=0, prefetch=position, wire=WIRE)
+        tail = Tail(journal="", after=0, prefetch=position)
 
         assert (await one.node.handle(ReadSince(position=position, limit=9))).truncated
         assert (await one.node.handle(tail)).truncated

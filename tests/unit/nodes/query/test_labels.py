@@ -33,8 +33,8 @@ FIELDS += ["collector.host", "host", "program", "pod", "k8s.pod.name"]
 VALUES = ["web", "Web", "", "error", 200, True, "unknown_service"]
 LINE, MESSAGE = Label("log", or_text="line"), Label("log", or_text="logfmt")
 LABELS = [*map(Label, ["a_b", "service_name", "detected_level", "app", "never"]), LINE, MESSAGE]
-LABELS += [Label(name, origin=Origin.FALLBACK) for name in ("service_name", "host")]
-LABELS += [Label("host", origin=Origin.PREFERRED), Label("app", "pod", origin=Origin.FALLBACK)]
+LABELS += [Label(name, origin=Origin.PREFERRED) for name in ("service_name", "host")]
+LABELS += [Label("host", origin=Origin.HIDING), Label("app", "pod", origin=Origin.PREFERRED)]
 
 
 @pytest.mark.parametrize(
@@ -114,8 +114,7 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
         assert groups == {key: count for summary in reply.summaries for key, count in summary.values}, (search, grouped)
 
 
-@pytest.mark.parametrize("origin", [Origin.FALLBACK, Origin.PREFERRED])
-async def test_an_indexed_segment_knows_the_origin_and_the_line_of_a_collected_record(origin, monkeypatch):
+async def test_an_indexed_segment_knows_the_origin_and_the_line_of_a_collected_record(monkeypatch):
     monkeypatch.setattr(writer, "RARE", 10)
     messages = []
     for number in range(90):
@@ -136,9 +135,8 @@ async def test_an_indexed_segment_knows_the_origin_and_the_line_of_a_collected_r
     for kind, value in {"rebuilt": '{"msg":"paid","is_late":true}', "error": "JSONParserErr"}.items():
         search = encoded_search(condition_tree.OneOf(Label("none", or_text=kind).subject, (value,)))
         assert len((await search_page(journal, "", 100, search=search)).entries) == 29, kind
-    hosts = {"node": 90} if origin is Origin.PREFERRED else {"node": 60, "vhost": 30}
-    for name, counts in {"service_name": {"shop": 90}, "host": hosts}.items():
-        reply = await Scanner(journal).scan(Count(step_ms=ALL_MS, group=(Label.named(name, origin).subject,)))
+    for name, counts in {"service_name": {"shop": 90}, "host": {"node": 90}}.items():
+        reply = await Scanner(journal).scan(Count(step_ms=ALL_MS, group=(Label.named(name).subject,)))
         assert dict(reply.summaries[0].values) == {
             group_by_dimensions.key_of([value]): n for value, n in counts.items()
         }

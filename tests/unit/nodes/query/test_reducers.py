@@ -4,7 +4,7 @@ import pytest
 
 from common import ids
 from common.protocol.requests_and_replies import Read
-from common.query.grouping.group_by_dimensions import KIND, VALUE_CHARACTERS, values_of
+from common.query.grouping.group_by_dimensions import RECORD_KIND, VALUE_CHARACTERS, values_of
 from common.query.levels.log_levels import LEVELS
 from common.query.protocol.partial_count_encoding import FinalSteps
 from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
@@ -378,8 +378,8 @@ def test_messages_with_one_form_are_grouped_by_their_root_cause(where):
     ]
     messages = [message(trace) if where == "text" else message("failed", stack_trace=trace) for trace in traces]
     messages += [message("failed"), message("other\nline")]
-    request = Count(step_ms=1_000, group=(KIND,), search=search_of("failed"))
+    request = Count(step_ms=1_000, group=(RECORD_KIND,), search=search_of("failed"))
     forms = [values_of(key)[0] for key, _ in reply_to(request, messages).summaries[0].values]
     assert len(forms) == 3
     assert "failed" in forms
-    assert sum("eofexception" in form for form in forms) == 1
+    assert sum("EOFException" in form for form in forms) == 1

@@ -462,7 +462,7 @@ def test_only_the_output_of_an_interpreter_is_named_after_its_unit(machine):
 
 def test_a_journal_with_saved_positions_keeps_its_names_until_it_is_told_otherwise(machine):
     fields = {"SYSLOG_IDENTIFIER": "python3", "_SYSTEMD_UNIT": "shop.service", "_TRANSPORT": "stdout"}
-    with closing(State(machine.logs / "state")) as state:  # as the previous release leaves it
+    with closing(State(machine.logs / "state")) as state:  # as 0.10.0 leaves it
         state.set(
             f"journal progress {machine.logs}", {"folder": str(machine.logs), "backlog_end_us": 0, "is_history": False}
         )

@@ -177,7 +177,7 @@ def test_the_log_of_each_site_is_named_after_the_site(host):
 def test_a_site_with_saved_positions_keeps_its_name_in_later_files(host):
     write_site_log(host, "shop/storage/logs/first.log")
     host.collect("**/*.log")
-    with closing(State(host.state)) as state:  # as the previous release leaves it
+    with closing(State(host.state)) as state:  # as 0.10.0 leaves it
         state.set("unnamed sites", None)
         state.commit()
 

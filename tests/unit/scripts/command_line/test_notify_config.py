@@ -135,8 +135,7 @@ def test_serve_writes_settings_only_if_they_are_used(tmp_path):
     settings = config.check(tomli.loads(text))
 
     assert settings == config.load(lock_and_config_files.write_config(tmp_path, settings))
-    chosen = {"facade": {"address": "127.0.0.1:6000"}, "storage": {"retention_days": 7, "mask_secrets": True}}
-    chosen["storage"]["detect_formats"] = True  # Like the masks, it was off by default in the previous release.
+    chosen = {"facade": {"address": "127.0.0.1:6000"}, "storage": {"retention_days": 7}}
     chosen["notify"] = {"ops": {"kind": "webhook", "url": "http://127.0.0.1:9000/"}}  # 0.4.0 refuses `summaries`
     assert chosen == config.tables_in(lock_and_config_files.write_config(tmp_path, config.check(chosen)))
 

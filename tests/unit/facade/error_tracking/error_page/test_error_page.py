@@ -325,7 +325,6 @@ def test_markdown_has_the_stack_once(http, log):
     answer = page(http, at=log(BUG))
     markdown = answer["markdown"]
 
-    assert markdown == answer["brief_markdown"]
     assert "KeyError: 7\n    at /srv/7/cart.py:7 in pay\n```" in markdown
     assert BUG in markdown
     assert 1 == markdown.count("/srv/main.py")

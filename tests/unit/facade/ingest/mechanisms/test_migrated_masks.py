@@ -1,4 +1,4 @@
-"""The masks of a config.toml of the previous release hide what they hid there, on random records."""
+"""The masks of a config.toml of 0.10.0 hide what they hid there, on random records."""
 
 import json
 import random

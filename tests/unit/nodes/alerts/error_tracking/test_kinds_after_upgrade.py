@@ -11,13 +11,12 @@ from common.alerts.migrations import rule_encoding
 from common.alerts.migrations.earlier_rules import as_replacement
 from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import RuleEntry, RuleKind
-from common.error_tracking import known_kinds
-from common.query.error_tracking import kind_details
-from common.query.grouping.group_by_dimensions import KIND
-from nodes.alerts.error_tracking import new_message_kinds
+from common.query.error_tracking import exception_dimensions, kind_details
 from nodes.alerts.error_tracking.new_message_kinds import NewKinds
 from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch
 from nodes.alerts.migrations import kind_details as details_migration
+from nodes.query.evaluation import masked_message_patterns
+from nodes.query.evaluation.error_tracking import error_dimensions, message_kinds
 from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.exceptions import python
 from tests.support.nodes.new_kinds import HOUR_MS, restart
@@ -34,6 +33,15 @@ def stored_by_another_release(condition):
     return replace(STORED(condition), release="0.10.0", regressions=None)
 
 
+def kinds_by_text(batch, mask, _spelling):
+    features, cause_forms, indices = error_dimensions.features(batch, mask, exception_dimensions.features_of)
+
+    def join(form, index):
+        return exception_dimensions.kind_text(form, cause_forms[index], features[index])
+
+    return masked_message_patterns.joined(masked_message_patterns.of_batch(batch, mask), indices, join)
+
+
 @contextmanager
 def previous_release(monkeypatch, flags):
     """Rules are stored with these flags, and the evaluator tells messages apart by their text, without marks."""
@@ -41,8 +49,7 @@ def previous_release(monkeypatch, flags):
         patch.setitem(rule_encoding._FLAGS_OF_NEW_RULES, RuleKind.NEW, flags)
         patch.setattr(NewKinds, "stored", stored_by_another_release)
         patch.setattr(RegressionWatch, "check", AsyncMock(return_value=[]))
-        for module in (known_kinds, new_message_kinds):
-            patch.setattr(module, "dimensions_of", lambda by: (*by, KIND))
+        patch.setattr(message_kinds, "of_batch", kinds_by_text)
         yield
 
 

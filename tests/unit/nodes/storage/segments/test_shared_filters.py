@@ -68,4 +68,3 @@ def test_the_filter_of_long_numbers_tells_numbers_apart_whose_six_digits_all_occ
 
     assert may_have_long_number("1234560")
     assert not may_have_long_number("1234567")
-    assert may_have_number(sections, "123456")

@@ -1,4 +1,4 @@
-"""Decodes saved searches, so that a search from 0.10.0 or earlier keeps its meaning."""
+"""Defines the table of saved searches in their internal topic."""
 
 from collections.abc import Iterable, Iterator
 
@@ -10,7 +10,7 @@ from common.query.protocol.saved_searches import TOPIC, SearchEntry
 
 
 class StoredSearches(ObjectKind[SearchEntry]):
-    """Converts a search when it is read. The stored text stays, so hosts of both releases find the same with it."""
+    """Converts a search in an earlier grammar when it is read, so that it keeps its meaning. The stored text stays."""
 
     def decode(self, texts: Iterable[str]) -> Iterator[tuple[SearchEntry, str]]:
         """Yield each entry among the texts, in today's form, together with its stored text."""
