@@ -18,7 +18,7 @@ from common.protocol.status_diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FI
 from common.security.join_codes import HostTerms, content_digest
 from common.security.tokens import digest_of
 from nodes.storage.db import metadata_tables, schema
-from scripts.client import Client, RefusedError
+from scripts.client import Client
 from scripts.installer.host.default_alert_rules import RULES as SETUP_RULES
 from scripts.installer.invitation_codes import parse_code
 from scripts.installer.join_requests import Inviter
@@ -36,7 +36,7 @@ pytestmark = pytest.mark.needs("git")
 
 PACKED_ERASURES = 10_100  # a journal packs its erasures from 10,000 on
 KEPT = 1_500  # messages of each release; they make a large segment, with a run for each host
-NEW_KINDS = {"new": "30d", "per_kind": True, "regressions": True, "skip_ignored": True}  # the same in both releases
+FLAGS_OF_0_10 = {"per_kind": True, "regressions": True, "skip_ignored": True}  # Later releases always do all three.
 RULES = {
     "any": {"query": "event=paged", "cooldown": "0s", "severity": "critical", "labels": {"team": "db"}},
     "muted": {"query": "event=paged", "cooldown": "0s"},
@@ -44,20 +44,23 @@ RULES = {
     "above": {"query": "level>=error", "by": "@host", "above": 100_000, "window": "1h", "every": "1m"},
     "absent": {"query": "event=paged", "by": "host", "absent": "1d"},
     "lasting": {"query": "client=10.0.0.0/8", "above": 100_000, "window": "1h", "for": "5m", "delay": "1m"},
-    "new": {"query": "event=crashed", **NEW_KINDS},
-    "by-type": {"query": "@error(type) = KeyError", **NEW_KINDS},
-    "digest": {"query": "event=crashed", "changes": "08:00", "tz": "Europe/Berlin", "ranked": True},
+    "new": {"query": "event=crashed", "new": "30d"},
+    "by-type": {"query": "@error(type) = KeyError", "new": "30d"},
+    "digest": {"query": "event=crashed", "changes": "08:00", "tz": "Europe/Berlin"},
     "computed": {"query": "event=paged | stats count() as n by host", "window": "2s"},
     "derived": {"query": "@record(status) >= 500", "by": "@record(environment)", "above": 100_000, "window": "1h"},
     "heartbeat": {"query": "event=paged", "by": "@host", "absent": "1d", "skip_down_hosts": True},
     "health": {"status": "1h"},
+    "number": {"query": "2002"},
 }
-NARROW_MARKS = {  # by kind
+MARKS = {  # by kind
     "no mta": {"state": "ignored", "environment": "staging"},
     "timed out": {"state": "resolved", "next_release": True},
     "job <*> is stuck": {"state": "ignored", "except": ["job mail is stuck"]},
+    "disk full": {"state": "ignored", "only": {"route": "/staging"}},
+    "no paper": {"state": "ignored", "until_surge": True},
 }
-CORRECTED = (  # The previous release takes the code that Prisma generates for the application.
+CORRECTED = (  # Release 0.10.0 takes the code that Prisma generates for the application.
     "TypeError: closed\n    at handleRequest (/srv/generated/prisma/runtime/library.js:1:2)\n"
     "    at placeOrder (/srv/orders.js:3:4)"
 )
@@ -73,6 +76,7 @@ READS = (
     ("/v1/tokens", {}),
     ("/v1/dsn-keys", {}),
     ("/v1/marks", {}),
+    ("/v1/notes", {}),
     ("/v1/messages", {"q": "sentry.event_id=*"}),
 )
 # This program runs in the previous release. Like its `threefold invite`, which needs systemd, it stores two
@@ -135,7 +139,7 @@ def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tm
 
 @pytest.mark.parametrize(("release", "index_version"), [("0.9.0", 4), ("0.10.0", 5)])
 def test_the_marks_and_the_counts_of_kinds_of_a_release_open_whole(host, tmp_path, release, index_version):
-    """Errors has the same rows before and after this release has compacted the log, and after a rollback."""
+    """Errors has the same rows before and after this release has compacted the log."""
     lines = {"no mta": 300, "disk full": 200, "the card was declined": 100}
 
     def errors():
@@ -148,8 +152,7 @@ def test_the_marks_and_the_counts_of_kinds_of_a_release_open_whole(host, tmp_pat
         with host.journal() as journal:
             return {version for (version,) in journal.execute("SELECT has_index FROM segment_states")}
 
-    (tmp_path / "first").mkdir()
-    host.start(checkout_of(RELEASES[release], tmp_path / "first"), "first")
+    host.start(checkout_of(RELEASES[release], tmp_path), "first")
     fields = {"service": "shop", "level": "error"}
     host.call("POST", "/v1/messages", [{"msg": text, "fields": fields} for text in Counter(lines).elements()])
     for kind, state in {"no mta": "ignored", "disk full": "resolved"}.items():
@@ -168,10 +171,70 @@ def test_the_marks_and_the_counts_of_kinds_of_a_release_open_whole(host, tmp_pat
     assert {schema.INDEX_VERSION} == index_versions()
     assert (lines, 2) == errors()
 
+
+def test_the_marks_known_kinds_and_bare_numbers_of_0_10_keep_their_meaning(host, tmp_path):
+    """Only the mark of a corrected kind hides less, the status names the rule on it, and only a new error is new."""
+
+    def java(error, *frames):
+        return "\n\tat ".join([error, *(f"{name}.run({name.rpartition('.')[2]}.java:3)" for name in frames)])
+
+    def timeout(helper, caller):
+        return java("java.net.SocketTimeoutException: Read timed out", "java.net.Socket", helper, caller)
+
+    lines = {
+        "ignored": [timeout("shop.Http", "shop.Tax"), timeout("shop.Http", "shop.Bank")],
+        "corrected": [CORRECTED],
+        "open": [timeout("shop.Rpc", "shop.Mail"), timeout("shop.Rpc", "shop.Stock")],
+    }
+
+    def log(by_service):
+        for service, texts in by_service.items():
+            fields = {"service": service, "level": "error"}
+            host.call("POST", "/v1/messages", [{"msg": text, "fields": fields} for text in texts])
+
+    def open_rows():
+        rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
+        return {service: [row["kind"] for row in rows if row["sources"][0]["service"] == service] for service in lines}
+
+    def expect_only_new(word):
+        before = len(host.notifications("new"))
+        log({word: [f"the {word} disk has failed"]})
+        wait_until(lambda: any(f"the {word} disk" in json.dumps(each) for each in host.notifications("new")))
+        assert before + 1 == len(host.notifications("new"))
+
+    def save_number(name):
+        host.call("PUT", f"/v1/alerts/{name}", {"query": "2002", "cooldown": "0s", "notify": "ops"})
+        host.call("PUT", f"/v1/searches/{name}", {"query": "2002"})
+
+    host.start(checkout_of(RELEASES["0.10.0"], tmp_path), "first")
+    save_number("quoted")
+    log(lines)
+    kinds = {service: kind for service, (kind,) in open_rows().items()}
+    for service in ("ignored", "corrected"):
+        host.call("POST", "/v1/marks?topic=default", {"kind": kinds[service], "service": service, "state": "ignored"})
+        rule = {"query": f"@record(kind) = {json.dumps(kinds[service])}", "above": 1_000, "window": "1h"}
+        host.call("PUT", f"/v1/alerts/on-{service}", rule | {"notify": ["ops"]})
+    rule = {"query": "level>=error", "new": "30d", "cooldown": "0s", "notify": ["ops"]}
+    host.call("PUT", "/v1/alerts/new", rule | FLAGS_OF_0_10)
+    expect_only_new("first")
     assert 0 == host.running.stop()
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    assert marks == host.call("GET", "/v1/marks")["marks"]
-    assert (lines, 2) == errors()
+
+    host.start(ROOT, "upgraded")
+    log(lines)
+    expect_only_new("second")
+    listed = {mark["service"]: mark.get("matches_nothing") for mark in host.call("GET", "/v1/marks")["marks"]}
+    assert {"ignored": None, "corrected": True} == listed
+    assert {"ignored": 0, "corrected": 1, "open": 2} == {service: len(of) for service, of in open_rows().items()}
+    wait_until(lambda: "in the rule on-corrected:" in str(host.call("GET", "/v1/cluster")["warnings"]))
+
+    save_number("bare")
+    for kind in ("alerts", "searches"):
+        assert '"2002"' == host.call("GET", f"/v1/{kind}/quoted")["query"]
+        assert "2002" == host.call("GET", f"/v1/{kind}/bare")["query"]
+    host.call("POST", "/v1/messages", [{"msg": "job 42002"}, {"msg": "job 2002"}])
+    wait_until(lambda: host.reported("quoted") >= 2 and host.reported("bare"))
+    assert 2 == host.reported("quoted")
+    assert 1 == host.reported("bare")
 
 
 def test_the_ca_and_the_open_invitations_of_the_previous_release_stay_valid(host, tmp_path):
@@ -204,138 +267,12 @@ def test_the_ca_and_the_open_invitations_of_the_previous_release_stay_valid(host
     assert 1 == len(host.call("GET", "/v1/messages", q="collected")["messages"])
 
 
-def test_a_token_with_the_scope_edit_outlives_a_rollback(host, tmp_path):
-    """That holds in the file and in the cluster, and so do the revocations by either release."""
-    secrets = {}
-
-    def rights():
-        """The statuses of a read and of storing a rule, by token."""
-        rule = {"query": "failed", "notify": "ops"}
-        return {
-            name: (
-                host.request("GET", "/v1/alerts/shared", token=secret).status,
-                host.request("PUT", "/v1/alerts/shared", rule, token=secret).status,
-            )
-            for name, secret in secrets.items()
-        }
-
-    for name in ("file", "file-revoked"):
-        options = "--scope", "edit", "--topic", "audit", "--secrets", tmp_path / "secrets"
-        secrets[name] = host.run("tokens", "add", name, *options).strip()
-    host.start(ROOT, "new")
-    for name in ("cluster", "cluster-revoked"):
-        host.call("PUT", f"/v1/tokens/{name}", {"scopes": ["edit"], "topics": ["audit"], "sha256": digest_of(name)})
-        secrets[name] = name
-    host.call("PUT", "/v1/alerts/shared", {"query": "failed", "notify": "ops", "topic": "audit"})
-    assert dict.fromkeys(secrets, (200, 200)) == rights()
-    host.call("DELETE", "/v1/tokens/file-revoked")
-    revoked = {"file-revoked": (401, 401), "cluster-revoked": (401, 401)}
-
-    assert 0 == host.running.stop()
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    host.call("DELETE", "/v1/tokens/cluster-revoked")
-    assert {"file": (200, 200), "cluster": (200, 200), **revoked} == rights()
-    assert 400 == host.request("GET", "/v1/messages", token=secrets["cluster"], topic="default").status
-
-    assert 0 == host.running.stop()
-    host.start(ROOT, "upgraded")
-    assert {"file": (200, 200), "cluster": (200, 200), **revoked} == rights()
-
-
-def test_a_number_in_a_rule_a_search_or_an_erasure_keeps_its_meaning_in_both_releases(host, tmp_path):
-    previous = checkout_of(PREVIOUS, tmp_path)
-
-    def save(name):
-        host.call("PUT", f"/v1/alerts/{name}", {"query": "2002", "cooldown": "0s", "notify": "ops"})
-        host.call("PUT", f"/v1/searches/{name}", {"query": "2002"})
-
-    def orders():
-        return [message["msg"] for message in host.call("GET", "/v1/messages", q="order")["messages"]]
-
-    def expect_reports(**counts):
-        host.call("POST", "/v1/messages", [{"msg": "job 42002"}, {"msg": "job 2002"}])
-        wait_until(lambda: all(host.reported(rule) >= count for rule, count in counts.items()))
-        assert counts == {rule: host.reported(rule) for rule in counts}
-
-    host.start(previous, "previous")
-    host.call("POST", "/v1/messages", [{"msg": "order 1001"}, {"msg": "order 41001"}])
-    save("old")
-    with host.client() as client, pytest.raises(RefusedError, match="inside longer ones"):
-        client.erase_matching("1001", confirm=True)
-    assert 2 == len(orders())
-    assert 0 == host.running.stop()
-
-    host.start(ROOT, "upgraded")
-    save("new")
-    for kind in ("alerts", "searches"):
-        assert ['"2002"', "2002"] == [host.call("GET", f"/v1/{kind}/{name}")["query"] for name in ("old", "new")]
-    expect_reports(old=2, new=1)
-    with host.client() as client:
-        assert 1 == client.erase_matching("1001", confirm=True)
-    assert 0 == host.running.stop()
-
-    host.start(previous, "rolled-back")
-    assert ["order 41001"] == orders()
-    expect_reports(old=4, new=2)
-
-
-def test_a_sign_out_outlives_a_rollback(host, tmp_path):
-    """The previous release ignores it, and serves the log as before."""
-    host.start(ROOT, "new")
-    host.call("PUT", "/v1/tokens/ada", {"scopes": ["read"], "sha256": digest_of("ada")})
-    signed_in = host.request("POST", "/v1/session", {"token": "ada"})
-    headers = {"Cookie": signed_in.headers["Set-Cookie"].partition(";")[0]}
-    urllib3.request("DELETE", f"http://{host.address}/v1/session", headers=headers, timeout=WAIT_S)
-
-    assert 0 == host.running.stop()
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    assert [] == host.call("GET", "/v1/messages", token="ada")["messages"]  # noqa: S106 (made above)
-
-    assert 0 == host.running.stop()
-    host.start(ROOT, "upgraded")
-    assert 401 == urllib3.request("GET", f"http://{host.address}/v1/messages", headers=headers, timeout=WAIT_S).status
-
-
-def test_the_revocation_of_a_dsn_key_outlives_the_restore_of_a_backup_of_the_previous_release(host, tmp_path):
-    previous = checkout_of(PREVIOUS, tmp_path)
-    host.start(previous, "previous")
-    for name in ("kept", "revoked"):
-        add_dsn_key(host, name)
-    assert 0 == host.running.stop()
-    host.run_python(previous, "-m", "scripts.cli", "backup", tmp_path / "backup", "--data", host.data)
-
-    host.start(ROOT, "upgraded")
-    host.call("DELETE", "/v1/dsn-keys/revoked")
-    assert 0 == host.running.stop()
-    host.run("restore", tmp_path / "backup", "--replace", "--data", host.data)
-
-    host.start(ROOT, "restored")
-    assert 200 == send_event(host, "kept")
-    assert 401 == send_event(host, "revoked")
-
-
-def test_the_counts_of_declined_items_outlive_a_rollback_and_a_restore(host, tmp_path):
-    """The previous release shows them too, but not as messages."""
-    host.start(ROOT, "new")
-    host.call("POST", "/v1/traces", {"resourceSpans": [{"scopeSpans": [{"spans": [{}, {}]}]}]})
-    declined = host.call("GET", "/v1/sources")["declined"]
-    assert [2] == [items["count"] for items in declined]
-    wait_until(lambda: host.journal_lines_with("_declined"))
-
-    assert 0 == host.running.stop()
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    assert declined == host.call("GET", "/v1/sources")["declined"]
-    assert [] == host.call("GET", "/v1/messages")["messages"]
-    host.run("cluster", "compact", "--data", host.data)
-    assert 0 == host.running.stop()
-    host.run("backup", tmp_path / "backup", "--data", host.data)
-    host.run("restore", tmp_path / "backup", "--replace", "--data", host.data)
-    host.start(ROOT, "restored")
-    assert declined == host.call("GET", "/v1/sources")["declined"]
-
-
 def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_once(host, tmp_path):
-    """One error comes back before the rollback, one while the previous release runs, and one after the restore."""
+    """One error comes back before the rollback, one while the previous release runs, and one after the restore.
+
+    The previous release makes the backup. A DSN key that is revoked after that stays revoked.
+    """
+    previous = checkout_of(PREVIOUS, tmp_path)
     kinds = ["disk full", "the card was declined", "timed out: no reply"]
 
     def fail(*texts):
@@ -351,28 +288,33 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
 
     host.start(ROOT, "new")
     fail("no mta", *kinds)
-    rule = {"query": "service=shop", "new": "1h", "per_kind": True, "regressions": True, "notify": "ops"}
+    rule = {"query": "service=shop", "new": "1h", "notify": "ops"}
     host.call("PUT", "/v1/alerts/back", rule)
     for kind, state in {"no mta": "ignored", **dict.fromkeys(kinds, "resolved")}.items():
         host.call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
     marks = host.call("GET", "/v1/marks")
     notes = host.call("POST", "/v1/notes?topic=default", {"kind": kinds[2], "service": "shop", "text": "mine"})
+    for name in ("kept", "revoked"):
+        add_dsn_key(host, name)
+    declined = decline_spans(host)
     fail(kinds[0])
-    wait_until(lambda: reported() and is_delivered())
+    wait_until(lambda: reported() and is_delivered() and host.journal_lines_with("_declined"))
 
     assert 0 == host.running.stop()
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
+    host.start(previous, "rolled-back")
+    assert declined == host.call("GET", "/v1/sources")["declined"]
     fail(kinds[1], "unheard of")
     wait_until(lambda: {kinds[1], "unheard of"} <= set(reported()) and is_delivered())
     host.run("cluster", "compact", "--data", host.data)
     assert 0 == host.running.stop()
+    host.run_python(previous, "-m", "scripts.cli", "backup", tmp_path / "backup", "--data", host.data)
     host.start(ROOT, "upgraded")
     assert marks == host.call("GET", "/v1/marks")
     assert notes == host.call("GET", "/v1/notes")
+    host.call("DELETE", "/v1/dsn-keys/revoked")
 
     assert 0 == host.running.stop()
     assert 3 == sum(len(request.notifications) for request in host.receiver.requests)
-    host.run("backup", tmp_path / "backup", "--data", host.data)
     host.run("restore", tmp_path / "backup", "--replace", "--data", host.data)
     host.start(ROOT, "restored")
     assert marks == host.call("GET", "/v1/marks")
@@ -381,117 +323,13 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     wait_until(lambda: kinds[2] in reported())
     assert sorted([*kinds, "unheard of"]) == sorted(reported())
     assert notes == host.call("GET", "/v1/notes")
-
-
-def test_limited_marks_hide_nothing_after_a_rollback_and_are_back_after_the_next_upgrade(host, tmp_path):
-    """Meanwhile the previous release compacts its topics of marks, and an ignored error surges."""
-
-    def fail(text, count=1, **fields):
-        record = {"msg": text, "fields": {"service": "shop", "level": "error", **fields}}
-        host.call("POST", "/v1/messages", [record] * count)
-
-    def mark(kind, **members):
-        body = {"kind": kind, "service": "shop", "state": "ignored", **members}
-        return host.call("POST", "/v1/marks?topic=default", body)["marks"][0]["id"]
-
-    def open_kinds():
-        rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
-        return {row["kind"]: row["messages"] for row in rows}
-
-    host.start(ROOT, "new")
-    for kind in ("disk full", "no mta", "no paper", "out of ink"):
-        fail(kind, route="/cart")
-        fail(kind, 2, route="/pay")
-    host.call("PUT", "/v1/alerts/back", {"query": "service=shop", "notify": "ops", **NEW_KINDS})
-    mark("disk full", only={"route": "/cart"})
-    mark("no mta")
-    mark("no mta", until_surge=True)  # It replaces the permanent mark.
-    mark("no paper", until_surge=True)
-    permanent = mark("out of ink")
-    marks = host.call("GET", "/v1/marks")["marks"]
-    assert open_kinds() == {"disk full": 2}
-
-    assert 0 == host.running.stop()
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    assert [listed["id"] for listed in host.call("GET", "/v1/marks")["marks"]] == [permanent]
-    assert open_kinds() == {"disk full": 3, "no mta": 3, "no paper": 3}
-    # Each version of this mark is large, so a few of them cause a compaction.
-    for members in ({}, {"except": ["another"]}):
-        for _ in range(40):
-            large = mark("<*> " * 499, **members)
-        host.call("DELETE", f"/v1/marks/{large}")
-    host.run("cluster", "compact", "--data", host.data)
-    assert host.journal_lines_with(large) < 40
-    fail("no paper", 100)
-
-    assert 0 == host.running.stop()
-    host.start(ROOT, "upgraded")
-    wait_until(lambda: open_kinds() == {"disk full": 2, "no paper": 103})
-    upgraded = host.call("GET", "/v1/marks")["marks"]
-    assert [listed | {"surged": None} for listed in upgraded] == marks
-    wait_until(lambda: host.notifications("back"))
-    (sent,) = host.notifications("back")
-    assert (sent["values"]["record_kind"], sent["count"]) == ("no paper", 100)
-    assert sent["values"]["ignored_at"]
-
-
-def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollback(host, tmp_path):
-    """It covers neither more nor less than its kind, also after the previous release has compacted the log."""
-
-    def open_kinds():
-        rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
-        return {row["kind"]: row["messages"] for row in rows}
-
-    host.start(ROOT, "new")
-    fields = {"service": "shop", "exception.type": "Error"}
-    texts = "the bank is down", "the shop is down"
-    records = [{"msg": "failed", "fields": fields | {"exception.message": text}} for text in texts]
-    host.call("POST", "/v1/messages", records)
-    mark = {"kind": "Error - the bank is down", "service": "shop", "state": "ignored"}
-    host.call("POST", "/v1/marks?topic=default", mark)
-    marks = host.call("GET", "/v1/marks")
-    assert {"Error - the shop is down": 1} == open_kinds()
-
-    assert 0 == host.running.stop()
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    for new, rolled_back in zip(marks["marks"], host.call("GET", "/v1/marks")["marks"], strict=True):
-        assert rolled_back.items() <= new.items()
-    assert {"Error - the shop is down": 1} == open_kinds()
-    host.run("cluster", "compact", "--data", host.data)
-
-    assert 0 == host.running.stop()
-    host.start(ROOT, "upgraded")
-    assert {"Error - the shop is down": 1} == open_kinds()
-
-
-def test_a_rule_for_new_texts_reports_each_error_once_through_an_upgrade_and_a_rollback(host, tmp_path):
-    """The upgrade converts the rule into one that counts kinds, and the previous release must go on from there."""
-    previous, errors, first_ids = checkout_of(PREVIOUS, tmp_path), [], []
-
-    def reported():
-        return [sent["ids"] for sent in host.notifications("new-errors")]
-
-    def fail_again_and_with(error):
-        """Store each earlier error once more and then a new one, and wait for a notification."""
-        errors.append(error)
-        trace = 'Traceback (most recent call last):\n  File "/app/shop.py", line 3, in pay\n    run()\n{}: refused'
-        records = [{"msg": trace.format(name), "fields": {"service": "shop"}} for name in errors]
-        first_ids.append([host.call("POST", "/v1/messages", records)["results"][-1]["id"]])
-        wait_until(lambda: len(reported()) >= len(errors))
-        assert first_ids == reported()
-
-    host.start(previous, "previous")
-    rule = {"query": "service=shop", "new": "30d", "notify": "ops"}
-    host.call("PUT", "/v1/alerts/new-errors", rule)
-    fail_again_and_with("ValueError")
-    for checkout, error in ((ROOT, "TimeoutError"), (previous, "PermissionError"), (ROOT, "LookupError")):
-        assert 0 == host.running.stop()
-        host.start(checkout, error)
-        fail_again_and_with(error)
+    assert declined == host.call("GET", "/v1/sources")["declined"]
+    assert 200 == send_event(host, "kept")
+    assert 401 == send_event(host, "revoked")
 
 
 def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes(host, tmp_path):
-    """The previous release still runs the rule in the form that the setup of 0.8.0 gave it."""
+    """Release 0.10.0 still runs the rule in the form that the setup of 0.8.0 gave it."""
 
     def fail(text, environment, service="shop"):
         fields = {"level": "error", "service": service, "env": environment}
@@ -503,8 +341,8 @@ def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes(host, tmp_
         return [(sent["values"]["record_kind"], sent["group"].get("@record(environment)")) for sent in notifications]
 
     previous, current = settings_of(*RULES_OF_0_8["new-errors"]), settings_of(SETUP_RULES["new-errors"], "")
-    host.start(checkout_of(PREVIOUS, tmp_path), "old")
-    host.call("PUT", "/v1/alerts/new-errors", previous | NEW_KINDS | {"notify": "ops"})
+    host.start(checkout_of(RELEASES["0.10.0"], tmp_path), "old")
+    host.call("PUT", "/v1/alerts/new-errors", previous | FLAGS_OF_0_10 | {"notify": "ops"})
     erased = fail("checksum mismatch", "production")
     fail("the relay has refused it", "staging")
     wait_until(lambda: len(reported()) == 2)
@@ -585,21 +423,28 @@ def store(host, label, *, erasures):
     host.call("POST", f"/v1/alerts/{label}-absent/retire", {"group": {"host": "gone"}})
     page(host, [label])
 
-    host.call("PUT", f"/v1/searches/{label}", {"query": "level>=error"})
+    host.call("PUT", f"/v1/searches/{label}", {"query": "level>=error 2002"})
     for name in (f"{label}-valid", f"{label}-revoked"):
-        host.call("PUT", f"/v1/tokens/{name}", {"scopes": ["read"], "sha256": digest_of(name)})
+        host.call("PUT", f"/v1/tokens/{name}", {"scopes": ["edit"], "topics": ["audit"], "sha256": digest_of(name)})
     host.call("DELETE", f"/v1/tokens/{label}-revoked")
+    host.call("PUT", f"/v1/tokens/{label}-reader", {"scopes": ["read"], "sha256": digest_of(f"{label}-reader")})
+    signed_in = host.request("POST", "/v1/session", {"token": f"{label}-reader"})
+    (host.folder / f"{label}.cookie").write_text(signed_in.headers["Set-Cookie"].partition(";")[0])
+    assert 200 == status_with_cookie(host, label, "GET", "/v1/messages")
+    status_with_cookie(host, label, "DELETE", "/v1/session")
 
     for name in (f"{label}-valid", f"{label}-revoked"):
         add_dsn_key(host, name)
         assert 200 == send_event(host, name)
     host.call("DELETE", f"/v1/dsn-keys/{label}-revoked")
 
-    texts = "no mta", "timed out", "job mail is stuck", "job sync is stuck"
-    fields = [{"service": label, "env": name, "release": "1.0.0"} for name in ("staging", "production")]
+    texts = "no mta", "timed out", "job mail is stuck", "job sync is stuck", "disk full", "no paper"
+    environments = "staging", "production"
+    fields = [{"service": label, "env": name, "route": f"/{name}", "release": "1.0.0"} for name in environments]
     host.call("POST", "/v1/messages", [{"msg": text, "fields": some} for text in texts for some in fields])
-    for kind, mark in NARROW_MARKS.items():
+    for kind, mark in MARKS.items():
         host.call("POST", "/v1/marks?topic=default", {"kind": kind, "service": label, **mark})
+    host.call("POST", "/v1/notes?topic=default", {"kind": "no mta", "service": label, "text": "mine"})
 
     # The segments have these, and an index.
     for start in range(0, KEPT + erasures, 1_000):
@@ -625,6 +470,14 @@ def record(label, number):
     return {"msg": f"{label} {word} {number}", "fields": fields | {"level": "error" if number % 9 else "info"}}
 
 
+def decline_spans(host):
+    """Send two spans, which are only counted, and return the counts of declined items."""
+    host.call("POST", "/v1/traces", {"resourceSpans": [{"scopeSpans": [{"spans": [{}, {}]}]}]})
+    declined = host.call("GET", "/v1/sources")["declined"]
+    assert [2] == [items["count"] for items in declined]
+    return declined
+
+
 def add_dsn_key(host, name):
     host.call("PUT", f"/v1/dsn-keys/{name}", {"service": "sdk", "sha256": digest_of(digest_of(name)[:32])})
 
@@ -635,6 +488,11 @@ def send_event(host, name):
     project = next(listed["project"] for listed in host.call("GET", "/v1/dsn-keys")["keys"] if listed["name"] == name)
     event = {"event_id": key, "message": f"sent by {name}"}
     return host.request("POST", f"/api/{project}/store/?sentry_key={key}", event).status
+
+
+def status_with_cookie(host, label, method, path):
+    headers = {"Cookie": (host.folder / f"{label}.cookie").read_text()}
+    return urllib3.request(method, f"http://{host.address}{path}", headers=headers, timeout=WAIT_S).status
 
 
 def post_keyed(host, label):
@@ -655,12 +513,16 @@ def stored(host, labels):
     seen = {f"{path} {query}": complete(host, path, query) for path, query in READS}
     for label in labels:
         seen[f"{label} key"] = post_keyed(host, label)
-        for name in (f"{label}-valid", f"{label}-revoked"):
-            seen[name] = host.request("GET", "/v1/topics", token=name).status
+        shared = {"query": "failed", "topic": "audit", "notify": "ops"}  # Storing it needs the scope `edit`.
+        assert host.request("PUT", "/v1/alerts/shared", shared, token=f"{label}-valid").status < 300
+        assert 400 == host.request("GET", "/v1/messages", token=f"{label}-valid", topic="default").status
+        assert 401 == host.request("GET", "/v1/topics", token=f"{label}-revoked").status
+        assert 200 == host.request("GET", "/v1/topics", token=f"{label}-reader").status
+        assert 401 == status_with_cookie(host, label, "GET", "/v1/messages"), "the sign-out is lost"
         assert 200 == send_event(host, f"{label}-valid")
         assert 401 == send_event(host, f"{label}-revoked")
         rows = host.call("GET", "/v1/patterns", q=f"@service={label}", by="kind", marks="open")["patterns"]
-        assert {"no mta": 1, "job mail is stuck": 2} == {row["kind"]: row["messages"] for row in rows}
+        assert {"no mta": 1, "job mail is stuck": 2, "disk full": 1} == {row["kind"]: row["messages"] for row in rows}
         for kind, rule in RULES.items():
             path = f"/v1/alerts/{label}-{kind}"
             assert "unchanged" == host.call("PUT", path, rule | {"notify": ["ops"]})["change"], path
@@ -687,12 +549,6 @@ def complete(host, path, query):
     document = wait_until(attempt)
     if "messages" in document:
         return [(message["id"], message["msg"], message.get("fields")) for message in document["messages"]]
-    for mark in document.get("marks", ()):
-        for name in ("matches_nothing", "etag", "only", "surge_lines", "surged"):  # The previous release lacks these.
-            mark.pop(name, None)
-    for search in document.get("searches", ()):
-        for name in ("etag", "may_change"):
-            search.pop(name, None)
     return document.get("counts", document)
 
 
@@ -713,75 +569,3 @@ def switch(host, checkout, name, *, labels, moves_to=None):
     assert "damaged" not in str(status["warnings"])
     assert '"level":"error"' not in host.running.log.read_text()
     page(host, labels)
-
-
-def test_an_upgrade_and_a_rollback_keep_marks_and_known_kinds(host, tmp_path):
-    """Only the mark of a corrected kind hides less, the status names the rule on it, and only a new error is new."""
-
-    def java(error, *frames):
-        return "\n\tat ".join([error, *(f"{name}.run({name.rpartition('.')[2]}.java:3)" for name in frames)])
-
-    def timeout(helper, caller):
-        return java("java.net.SocketTimeoutException: Read timed out", "java.net.Socket", helper, caller)
-
-    lines = {
-        "ignored": [timeout("shop.Http", "shop.Tax"), timeout("shop.Http", "shop.Bank")],
-        "corrected": [CORRECTED],
-        "open": [timeout("shop.Rpc", "shop.Mail"), timeout("shop.Rpc", "shop.Stock")],
-    }
-
-    def log(by_service):
-        for service, texts in by_service.items():
-            fields = {"service": service, "level": "error"}
-            host.call("POST", "/v1/messages", [{"msg": text, "fields": fields} for text in texts])
-
-    def open_rows():
-        rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
-        return {service: [row["kind"] for row in rows if row["sources"][0]["service"] == service] for service in lines}
-
-    def switch_and_recur(checkout, label):
-        assert 0 == host.running.stop()
-        host.start(checkout, label)
-        log(lines)
-        expect_only_new(label)
-
-    def expect_only_new(word):
-        before = len(host.notifications("new"))
-        log({word: [f"the {word} disk has failed"]})
-        wait_until(lambda: any(f"the {word} disk" in json.dumps(each) for each in host.notifications("new")))
-        assert before + 1 == len(host.notifications("new"))
-
-    previous = checkout_of(PREVIOUS, tmp_path)
-    host.start(previous, "previous")
-    log(lines)
-    kinds = {service: kind for service, (kind,) in open_rows().items()}
-    for service in ("ignored", "corrected"):
-        host.call("POST", "/v1/marks?topic=default", {"kind": kinds[service], "service": service, "state": "ignored"})
-        rule = {"query": f"@record(kind) = {json.dumps(kinds[service])}", "above": 1_000, "window": "1h"}
-        host.call("PUT", f"/v1/alerts/on-{service}", rule | {"notify": ["ops"]})
-    host.call("PUT", "/v1/alerts/new", {"query": "level>=error", "cooldown": "0s", "notify": ["ops"], **NEW_KINDS})
-    expect_only_new("first")
-    marks, rows = host.call("GET", "/v1/marks")["marks"], open_rows()
-
-    switch_and_recur(ROOT, "upgraded")
-    listed = {mark["service"]: mark.get("matches_nothing") for mark in host.call("GET", "/v1/marks")["marks"]}
-    assert {"ignored": None, "corrected": True} == listed
-    assert {"ignored": 0, "corrected": 1, "open": 2} == {service: len(of) for service, of in open_rows().items()}
-    wait_until(lambda: "in the rule on-corrected:" in str(host.call("GET", "/v1/cluster")["warnings"]))
-
-    switch_and_recur(previous, "restored")
-    assert marks == host.call("GET", "/v1/marks")["marks"]
-    assert rows == open_rows()
-
-
-def test_a_mark_of_0_9_on_a_kind_that_was_corrected_later_is_converted(host, tmp_path):
-    """Since 0.10.0, that kind is `Error - the bank is down`."""
-    host.start(checkout_of(RELEASES["0.9.0"], tmp_path), "first")
-    fields = {"level": "error", "service": "shop", "exception.type": "Error", "exception.message": "the bank is down"}
-    host.call("POST", "/v1/messages", {"msg": "failed", "fields": fields})
-    host.call("POST", "/v1/marks?topic=default", {"kind": "Error", "service": "shop", "state": "ignored"})
-    assert 0 == host.running.stop()
-
-    host.start(ROOT, "upgraded")
-
-    wait_until(lambda: host.call("GET", "/v1/patterns", by="kind", marks="open")["hidden"] == 1)

@@ -1,4 +1,4 @@
-"""Stores the rules, saved searches, tokens and marks that a release has, and checks them in later ones."""
+"""Stores the rules, saved searches, tokens, marks and notes that a release has, and checks them in later ones."""
 
 import contextlib
 import copy
@@ -42,6 +42,12 @@ RULES = {  # by the first release that has them
         "health": {"status": "1h"},
     },
 }
+FLAGS = ("per_kind", "per_frame", "regressions", "skip_ignored")  # They have no effect in 0.11.0, and are gone since.
+LIMITED_MARKS = (  # on the error that stays open, because it has neither this route nor this service
+    {"service": "shop", "only": {"route": "/cart"}},
+    {"service": "mail", "until_surge": True},
+)
+OPEN_KIND = "ValueError at price.py:price: negative"
 PAGE = {"event": "paged", "service": "db", "took": "1.5s", "client": "10.1.2.3", "status": 503}
 PAGED = {"any", "above", "labelled", "sliding", "computed", "network", "derived"}  # the rules that report two PAGEs
 SEARCH = {"query": "level>=error", "view": {"by": "host"}, "pinned": True}
@@ -62,9 +68,10 @@ class StoredObjects:
         self._releases = list(RELEASES)[: list(RELEASES).index(release) + 1]
         self._rules = {name: rule for first in self._releases for name, rule in RULES.get(first, {}).items()}
         self._rules_for_kinds = [name for name, rule in self._rules.items() if "new" in rule]
-        self._marks = []
+        self._marks, self._notes = [], []
         self._earlier_notifications = set()
         self._unknown_id = None
+        self._scope = "edit" if "0.9.0" in self._releases else "read"  # of the tokens in the log
 
         settings = '[security]\ntokens = "tokens.toml"\n'
         if self._rules:
@@ -90,6 +97,13 @@ class StoredObjects:
             assert states.keys() < set(self._kinds("open"))
             for kind, state in states.items():
                 self._call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
+        if "0.11.0" in self._releases:
+            for limit in LIMITED_MARKS:
+                self._call("POST", "/v1/marks?topic=default", {"kind": OPEN_KIND, "state": "ignored", **limit})
+            self._call("POST", "/v1/notes?topic=default", {"kind": OPEN_KIND, "service": "shop", "text": "mine"})
+            self._notes = self._cluster.get("/v1/notes")["notes"]
+            assert self._notes
+        if "0.8.0" in self._releases:
             self._marks = self._cluster.get("/v1/marks")["marks"]
 
         with ThreadPoolExecutor() as threads:
@@ -105,7 +119,8 @@ class StoredObjects:
     def assert_whole(self):
         """Today's code shows each object as it was stored, and applies the mute, the tokens and the marks."""
         for name, rule in self._rules.items():
-            saved = self._call("PUT", f"/v1/alerts/{name}", rule | {"notify": ["ops"]})
+            without_flags = {member: value for member, value in rule.items() if member not in FLAGS}
+            saved = self._call("PUT", f"/v1/alerts/{name}", without_flags | {"notify": ["ops"]})
             assert "unchanged" == saved["change"], name
         if self._rules:
             assert self._cluster.get("/v1/alerts/muted")["muted_until"]
@@ -114,11 +129,14 @@ class StoredObjects:
             assert SEARCH.items() <= self._cluster.get("/v1/searches/errors").items()
             assert 200 == self._status_with_token("valid")
             assert 401 == self._status_with_token("revoked")
+            scopes = {token["name"]: token["scopes"] for token in self._cluster.get("/v1/tokens")["tokens"]}
+            assert [self._scope] == scopes["valid"]
 
         for stored, shown in zip(self._marks, self._cluster.get("/v1/marks")["marks"], strict=True):
             assert stored.items() <= shown.items()
+        assert self._notes == self._cluster.get("/v1/notes")["notes"]
         if self._marks:
-            assert ["ValueError at price.py:price: negative"] == self._kinds("open"), self._kinds("open")
+            assert [OPEN_KIND] == self._kinds("open"), self._kinds("open")
             assert 2 == len(self._kinds("hidden"))
 
     def provoke_rules(self):
@@ -146,7 +164,7 @@ class StoredObjects:
         return reply
 
     def _add_token(self, name):
-        self._call("PUT", f"/v1/tokens/{name}", {"scopes": ["read"], "sha256": digest_of(name)})
+        self._call("PUT", f"/v1/tokens/{name}", {"scopes": [self._scope], "sha256": digest_of(name)})
 
     def _add_and_revoke(self, name):
         self._add_token(name)

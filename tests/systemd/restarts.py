@@ -11,7 +11,7 @@ from contextlib import ExitStack
 import pytest
 
 from scripts.launcher.background_processes import ROOT
-from tests.support.versions import PREVIOUS, checkout_of
+from tests.support.versions import PREVIOUS, RELEASES, checkout_of
 from tests.systemd.debian import BareDebian, wait_for
 from tests.systemd.network import Port
 
@@ -186,18 +186,18 @@ def test_a_host_that_still_runs_the_previous_release_is_reverted_to_the_same_por
 
 
 def test_a_host_of_the_previous_release_is_upgraded_and_rolled_back(tmp_path):
-    """Follows docs/operate/upgrade.md. Only tokens over plain HTTP on the network need a step of the changelog."""
+    """Follows docs/operate/upgrade.md."""
     previous = checkout_of(PREVIOUS, tmp_path)
     with ExitStack() as stack:
         host = Host(stack, 1, previous)
         host.run("touch /srv/app.log; threefold setup --yes /srv/app.log")
         lines = []
 
-        def install(checkout, code=0):
+        def install(checkout):
             lines.append(f"written {len(lines)}")
             host.run(f"systemctl stop threefold; echo {lines[-1]} >> /srv/app.log")
             host.machine.install(checkout=checkout)
-            return host.run("threefold setup --restart --yes", code)
+            return host.run("threefold setup --restart --yes")
 
         def stored():
             found = json.loads(host.run(f"{CURL} '127.0.0.1:5000/v1/messages?q=log.file.path=/srv/app.log'"))
@@ -214,13 +214,20 @@ def test_a_host_of_the_previous_release_is_upgraded_and_rolled_back(tmp_path):
         host.run("threefold invite collector --yes")
         upgrade_and_roll_back()
 
+
+def test_a_host_of_0_10_with_tokens_over_plain_http_names_the_variable_that_it_needs(tmp_path):
+    with ExitStack() as stack:
+        host = Host(stack, 1, checkout_of(RELEASES["0.10.0"], tmp_path))
+        host.run("threefold setup --yes; threefold invite collector --yes")
         host.run(f"sed -i 's/^address = .*/address = \"0.0.0.0:5000\"/' {CONFIG}; threefold setup --restart --yes")
         ports = host.ports()
-        assert "THREEFOLD_PLAIN_HTTP=true" in install(ROOT, 1)
+        host.run("systemctl stop threefold")
+        host.machine.install(checkout=ROOT)
+
+        assert "THREEFOLD_PLAIN_HTTP=true" in host.run("threefold setup --restart --yes", 1)
         host.run(f"echo THREEFOLD_PLAIN_HTTP=true >> {VARIABLES}; threefold setup --restart --yes")
+
         assert host.ports() == ports
-        install(previous)
-        wait_for(lambda: stored() == lines, "each line once")
 
 
 def test_the_commands_that_take_a_code(first):

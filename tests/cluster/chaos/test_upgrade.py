@@ -190,7 +190,7 @@ def change_release(cluster, name, checkout):
 
 
 def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
-    """Errors, Patterns and Changes agree, also after a compaction and a rollback, and cause no warning."""
+    """Errors, Patterns, Changes and a marked error's page agree, also after a rollback, and cause no warning."""
     checkout, start_s = checkout_of(PREVIOUS, tmp_path), time.time() // DAY_S * DAY_S - DAY_S
     hour = between(start_s, start_s + HOUR_S)
 
@@ -199,9 +199,11 @@ def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
         errors = answer(facade, "/v1/patterns", hour | {"by": "kind", "q": "@level>=error"})["patterns"]
         patterns = answer(facade, "/v1/patterns", hour | {"by": "kind"})["patterns"]
         changes = answer(facade, "/v1/changes", hour | {"ranked": "true"})["changes"]
+        page = facade.get("/v1/error", kind=errors[0]["kind"], service="shop")
+        assert "ignored" == page["state"]
         assert warnings == facade.warnings()
         assert UPGRADE_ADVICE not in warnings
-        return errors, patterns, changes
+        return errors, patterns, changes, page["messages"]
 
     with (
         history_cluster(tmp_path, nodes=1, checkout=checkout, segment_records=1_000) as old,
@@ -209,7 +211,10 @@ def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
     ):
         shipper, new = Shipper(old), through(old, address)
         ship_incident(shipper, start_s)
-        errors, patterns, changes = expected = views(old)
+        for row in answer(old, "/v1/patterns", hour | {"by": "kind", "q": "@level>=error"})["patterns"]:
+            mark = {"kind": row["kind"], "service": "shop", "state": "ignored"}
+            assert 200 == old.request("POST", "/v1/marks?topic=default", mark)[0]
+        errors, patterns, changes, _ = expected = views(old)
         assert 2 == len(errors)
         assert all(row["example"] for row in (*errors, *patterns))
         assert {"api", "web"} == {row["service"] for row in changes if row["finding"] == "slower"}
@@ -229,32 +234,6 @@ def ship_incident(shipper, start_s):
         shipper.ship(shipper.records(times, service="web", log=f"sent in {took_ms} ms"))
     for text in ("cannot pay: KeyError: 'total'", "PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9"):
         shipper.ship(shipper.records([start_s + 1_800], service="shop", log=text, level="error"))
-
-
-def test_a_mark_on_a_kind_that_gains_details_holds_at_a_new_facade_with_either_node(tmp_path):
-    """The link to the error's page keeps working too."""
-    kind = "Error at http.js:call (ECONNREFUSED)"
-    text = "Error: connect ECONNREFUSED\n    at call (/app/http.js:1:1)\n    at pay (/app/cart.js:1:1)"
-    checkout = checkout_of(PREVIOUS, tmp_path)
-    with history_cluster(tmp_path, nodes=1, checkout=checkout) as old, another_facade(old, tmp_path) as address:
-        fields = {"level": "error", "service": "shop"}
-        assert old.request("POST", "/v1/messages", {"msg": text, "fields": fields})[0] < 300
-        mark = {"kind": kind, "service": "shop", "state": "ignored"}
-        assert 200 == old.request("POST", "/v1/marks?topic=default", mark)[0]
-
-        new = through(old, address)
-
-        def assert_hidden():
-            listed = answer(new, "/v1/patterns", {"by": "kind", "marks": "open"})
-            assert [] == listed["patterns"]
-            assert 1 == listed["hidden"]
-            page = new.get("/v1/error", kind=kind, service="shop")
-            assert 1 == page["messages"]
-            assert "ignored" == page["state"]
-
-        assert_hidden()
-        change_release(old, "logging-1", checkout)
-        assert_hidden()
 
 
 def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path):
@@ -278,7 +257,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
             wait_until(lambda: says(new, cluster.settings.registry.addresses[0]))
             status, problem = new.request("POST", "/v1/messages", {"msg": "refused"})
             assert 503 == status, problem
-            assert UPGRADE_ADVICE in problem["message"], problem
+            assert UPGRADE_ADVICE in problem["detail"], problem
 
             del cluster.checkouts["registry-1"]
             cluster.end([specs["registry-1"]])
@@ -317,9 +296,6 @@ def answer(facade, path, query):
 
     def complete():
         document = facade.get(path, **query)
-        for row in document.get("changes", ()):
-            for finding in (row, *row["also"], *row.get("preceded_by", ())):
-                finding.pop("occurrences", None)  # The previous release lacks it.
         if "limit" not in query:
             return not document.get("next") and document
         messages = [(message["id"], message["msg"], message["fields"]) for message in document["messages"]]

@@ -97,6 +97,16 @@ def test_their_commands_recognise_an_error_of_the_server(options):
     assert "there is no message" in ended.stderr
 
 
+def test_their_commands_erase_a_number(run):
+    """Their client adds `whole_numbers` to such a request."""
+    word = uuid.uuid4().hex
+    run("threefold", "send", lines=f"{word} order 1001\n{word} order 41001\n")
+
+    run("threefold", "erase", "--query", f"{word} 1001", "--yes")
+
+    assert f"{word} order 41001" == json.loads(run("threefold", "-o", "ndjson", "read", word))["msg"]
+
+
 def test_their_collector_stores_each_line_once(run, tmp_path):
     word, file = uuid.uuid4().hex, tmp_path / "shop.log"
     for text in ("paid", "shipped"):

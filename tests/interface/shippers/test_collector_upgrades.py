@@ -1,5 +1,6 @@
 """The real collector of each release hands its state to this one, and this one hands its state to the previous one."""
 
+import itertools
 import json
 import socket
 import threading
@@ -15,11 +16,18 @@ from scripts.launcher.free_ports import free_addresses
 from tests.support import commands
 from tests.support.collecting import FULL, collecting
 from tests.support.shippers.collector_runs import Run, needs_journal, write_journal
-from tests.support.versions import PREVIOUS, checkout_of
+from tests.support.versions import PREVIOUS, RELEASES, checkout_of
 
 pytestmark = [needs_journal, pytest.mark.filterwarnings("ignore::scripts.client.HintWarning")]
-RELEASES = ("02387516", "658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", "5b569b7d9", PREVIOUS)
+WITH_COLLECTOR = list(RELEASES)[list(RELEASES).index("0.4.0") :]
 SOURCES = ("file", "journal", "syslog")
+# Each release stops cleanly, and is killed during a request. Only 0.4.0 saves requests in a form of its own, so the
+# releases between it and the previous one share the sources among them.
+UPGRADES = [
+    *((release, None) for release in WITH_COLLECTOR),
+    *itertools.product((WITH_COLLECTOR[0], WITH_COLLECTOR[-1]), SOURCES),
+    *zip(WITH_COLLECTOR[1:-1], itertools.cycle(SOURCES)),
+]
 
 
 @contextmanager
@@ -96,10 +104,9 @@ class Machine:
         return collecting(self._folder, "--url", url, *self._options, *options, program=FULL, checkout=checkout)
 
 
-@pytest.mark.parametrize("interrupted", [None, *SOURCES])
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize(("release", "interrupted"), UPGRADES)
 def test_an_upgrade_stores_each_line_once(host, tmp_path, release, interrupted):
-    machine, earlier = Machine(commands.url(host), tmp_path), checkout_of(release, tmp_path)
+    machine, earlier = Machine(commands.url(host), tmp_path), checkout_of(RELEASES[release], tmp_path)
     machine.write("file", "journal")
     machine.collect(earlier)
     if interrupted:

@@ -311,9 +311,9 @@ def test_the_list_has_a_change_of_another_server_at_once_and_takes_no_parameter(
 
 @pytest.mark.parametrize(
     ("scopes", "stored_scopes"),
-    [(["edit"], ["read"]), (["read", "write", "edit", "admin"], ["read", "write", "admin"])],
+    [(["edit"], ["edit"]), (["read", "write", "edit", "admin"], ["edit", "write", "admin"])],
 )
-def test_the_scope_edit_is_stored_as_the_previous_release_stores_it(server, tmp_path, scopes, stored_scopes):
+def test_the_scope_edit_is_stored_without_the_scope_read_that_it_includes(server, tmp_path, scopes, stored_scopes):
     assert 201 == server.add("ada", "secret", scopes=scopes)
     assert 200 == server.add("ada", "secret", scopes=scopes)
     assert "edit" in server.ask("GET", "/v1/tokens").json["tokens"][0]["scopes"]

@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 
 from common.query.conditions.search_cost_limits import TimeBudget
-from common.query.grouping.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC
+from common.query.grouping.group_by_dimensions import LEVEL, PATTERN, TOPIC
 from common.query.labels.loki_labels import Label
 from common.query.pipelines.column_types import INTERNAL
 from common.query.syntax.parser import parse
@@ -94,7 +94,6 @@ def test_a_field_has_its_values_in_both_compositions_of_its_name():
         ("@shape(path)", False, True),
         ("@shape(msg)", True, True),
         (PATTERN, True, True),
-        (RECORD_KEY, True, True),
     ],
 )
 def test_a_dimension_tells_what_it_costs_a_scan(name, reads_texts, is_computed):
