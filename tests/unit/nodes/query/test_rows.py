@@ -94,6 +94,7 @@ def test_a_field_has_its_values_in_both_compositions_of_its_name():
         ("@shape(path)", False, True),
         ("@shape(msg)", True, True),
         (PATTERN, True, True),
+        ("@error(type)", True, True),
     ],
 )
 def test_a_dimension_tells_what_it_costs_a_scan(name, reads_texts, is_computed):
