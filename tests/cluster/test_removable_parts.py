@@ -42,7 +42,7 @@ PARTS = {
 }
 SOURCES = ("common", "facade", "nodes", "registry", "scripts", "tests", "docs", ".ci")
 CRASH = "@error(type) = KeyError"
-WALK = "tests/cluster/interface/test_walk.py::test_the_walk_through_prints_what_the_page_shows[default]"
+WALK = "tests/cluster/interface/test_walk.py::test_the_walk_through_prints_what_the_page_shows"
 
 
 def writes(dsn):
@@ -138,10 +138,9 @@ def run_tests(checkout, *arguments):
     return ended.stdout
 
 
-@pytest.mark.needs("curl", "java")
 @pytest.mark.parametrize("part", PARTS, indirect=True)
-def test_the_product_works_without_a_part(checkout, stored, tmp_path, part):
-    """The host starts and finds all records, and the walk passes."""
+def test_the_product_works_without_a_part(checkout, stored, part):
+    """The host starts, and finds all records."""
     host = stored.host
     host.start(checkout, part)
     try:
@@ -154,12 +153,12 @@ def test_the_product_works_without_a_part(checkout, stored, tmp_path, part):
     finally:
         assert 0 == host.running.stop()
 
-    assert "1 passed" in run_tests(checkout, f"--basetemp={tmp_path / 'walk'}", WALK)
 
-
-def test_the_other_tests_can_be_collected_without_the_parts(checkout, tmp_path):
-    """Collecting takes longer than the walk, so it is done only once, with all parts deleted."""
+@pytest.mark.needs("curl", "java")
+def test_the_walk_passes_and_the_other_tests_can_be_collected_without_the_parts(checkout, tmp_path):
+    """Both are costly. What works without all parts needs none of them, so one run is enough."""
     with deleted(list(PARTS), checkout, tmp_path):
+        assert "1 passed" in run_tests(checkout, f"--basetemp={tmp_path / 'walk'}", WALK)
         assert "tests collected" in run_tests(checkout, "--collect-only", "tests")[-200:]
 
 

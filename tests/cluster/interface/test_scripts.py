@@ -5,6 +5,7 @@ import re
 import subprocess
 
 import pytest
+import urllib3
 
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import write_config
@@ -72,6 +73,8 @@ def test_the_walk_through_loses_nothing(shell):
     assert 0 == launched.returncode
     assert "" == launched.stderr
     assert re.search(r"^ready in \d+\.\d s: http://", launched.stdout, re.MULTILINE)
+    alive = urllib3.request("GET", f"http://{shell.cluster.settings.facade.address}/livez", timeout=60.0)
+    assert "waitress" != alive.headers.get("Server"), "test_walk.py chooses that server"
     assert 0 == (posted := shell("send_post_req.sh")).returncode
     assert SENT == posted.stdout
     eventually(lambda: has_summary(LOGS))

@@ -92,8 +92,7 @@ def test_the_readme_shows_an_excerpt():
 
 
 @pytest.mark.needs("curl")
-@pytest.mark.parametrize("on_waitress", [True, False], ids=["waitress", "default"])
-def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path, on_waitress):
+def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path):
     """Each command exits with 0, and prints the documented lines in the same order. A table says if it is cut."""
     facade = cluster_of_reader.settings.facade.address
     environ = os.environ | {
@@ -105,16 +104,14 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
     assert len(commands) >= 10
     for command, output in commands:
         typed = command.replace("localhost:5000", facade)
-        if not on_waitress:
-            typed = typed.replace(" --server waitress", "")
         if "test_shut_down" in command:
             server = urllib3.request("GET", f"http://{facade}/livez", timeout=60.0).headers.get("Server")
-            assert on_waitress == (server == "waitress")
+            assert "waitress" == server
             wait_for_all_nodes(cluster_of_reader)
         ends_s = time.monotonic() + (60 if LOOKS.search(command) else 0)
         while found := difference(typed, output, environ):
             assert time.monotonic() < ends_s, f"{command}: {found}"
             time.sleep(RETRY_S)
-        if on_waitress and command.endswith(("cluster received", "cluster map")):
+        if command.endswith(("cluster received", "cluster map")):
             assert "only the newest 10;" in notes(f"{typed} --limit 10", environ)
             assert "only the newest" not in notes(f"{typed} --limit 11", environ)
