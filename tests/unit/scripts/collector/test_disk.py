@@ -192,6 +192,30 @@ def test_recent_changes_do_not_undo_what_the_database_has_gained_since(tmp_path)
         assert 2 == saved.load("value")
 
 
+def test_a_checkpoint_that_changes_no_value_in_the_database_still_discards_the_recent_changes(tmp_path):
+    """Only its salt distinguishes such a checkpoint from the previous one, on which the recent changes were based."""
+    large = "x" * state.SMALL_BYTES  # goes straight to SQLite
+    with closing(State(tmp_path)) as saved:
+        for value in (large, "outdated", large):
+            saved.set("value", value)
+            saved.commit()
+
+    with closing(State(tmp_path)) as saved:
+        assert large == saved.load("value")
+
+
+def test_a_start_that_returns_to_the_value_in_the_database_discards_the_recent_changes(tmp_path):
+    """The first commit of each run is a checkpoint, so the salt must also differ between runs."""
+    for values in (["first", "outdated"], ["first"]):
+        with closing(State(tmp_path)) as saved:
+            for value in values:
+                saved.set("value", value)
+                saved.commit()
+
+    with closing(State(tmp_path)) as saved:
+        assert "first" == saved.load("value")
+
+
 def test_an_entry_without_room_does_not_spoil_the_next_one(tmp_path, monkeypatch):
     monkeypatch.setattr("scripts.collector.state_commit_log.CAPACITY", 100)
     with closing(RecentChanges(tmp_path / "recent", 1)) as recent:
@@ -220,13 +244,10 @@ def test_a_value_that_gains_or_loses_members_is_restored_as_it_was_last_committe
 
 
 def test_a_commit_that_fits_nowhere_fails_and_is_part_of_the_next_one(tmp_path, monkeypatch):
-    def fail(*_):
-        raise sqlite3.OperationalError("database or disk is full")
-
     with closing(State(tmp_path)) as saved:
         saved.set("value", 1)
-        with monkeypatch.context() as full:
-            full.setattr(state, "secrets", SimpleNamespace(randbits=fail))  # the first step of a write to SQLite
+        with monkeypatch.context() as full, closing(sqlite3.connect(":memory:")) as without_table:
+            full.setattr(saved, "_db", without_table)  # so that each write to SQLite fails
             full.setattr(RecentChanges, "append", lambda *_: False)
             with pytest.raises(StateError, match="cannot save"):
                 saved.commit()

@@ -175,11 +175,23 @@ def test_a_position_file_may_be_a_link_and_each_page_is_printed_once(tmp_path):
 
 
 def test_the_output_is_on_the_disk_before_its_position_is_saved(tmp_path, monkeypatch):
-    synced = []
-    with (tmp_path / "output").open("w") as output, contextlib.redirect_stdout(output):
-        monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(descriptor == output.fileno()))
-        print_new(scripted_client(page_of(1, following="a"))[0], tmp_path / "file", {}, "ndjson")
-    assert synced[0]
+    """A power failure may repeat messages, but must not skip any."""
+    output_file, position_file = tmp_path / "output", tmp_path / "position"
+    position_file.write_text("now\n")
+    flushes = []  # at each flush of the output: its messages, and the saved position
+
+    def note_flush(descriptor):
+        if os.path.samestat(os.fstat(descriptor), output_file.stat()):
+            written = [message["msg"] for message in objects(output_file.read_text())]
+            flushes.append((written, position_file.read_text()))
+
+    monkeypatch.setattr(os, "fsync", note_flush)
+    client, _ = scripted_client(page_of(1, following="a", more=True), page_of(2, following="b"))
+    with output_file.open("w") as output, contextlib.redirect_stdout(output):
+        print_new(client, position_file, {}, "ndjson")
+
+    assert [(["1"], "now\n"), (["1", "2"], "a\n")] == flushes
+    assert "b\n" == position_file.read_text()
 
 
 def test_the_search_for_arriving_matches_continues_where_it_has_ended():
