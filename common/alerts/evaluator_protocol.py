@@ -39,7 +39,7 @@ class Watch(Struct, frozen=True, kw_only=True, omit_defaults=True):
         also: further positions, whose messages count as read.
         until: a position at which it ends. What `position` has beyond it is left out of `next`.
         needs_ids: if False, a node may leave out the `ids` of the tallies, so that more of them fit into a reply.
-        knows_details: the evaluator expects kinds with their details; see `nodes.alerts.migrations.kind_details`.
+        knows_details: asks for `has_details`. A node of the previous release also needs it to give kinds their details.
     """
 
     position: PositionText
@@ -60,7 +60,7 @@ class MatchTally(Struct, frozen=True, kw_only=True, omit_defaults=True):
     group: Group = ()
     messages: Annotated[int, Meta(ge=1)]
     ids: Annotated[tuple[MessageId, ...], Meta(max_length=LINES)] = ()
-    has_details: bool = False  # The group ends with a kind, and the node knows the details of kinds.
+    has_details: bool = False  # Repeats `Watch.knows_details`. Only an evaluator of the previous release reads it.
     first_ms: Timestamp
     last_ms: Timestamp
 

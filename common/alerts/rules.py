@@ -63,10 +63,6 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         severity, labels, runbook: passed on to the destinations. Labels are sorted pairs; the runbook is a URL.
         title: the heading of its notifications for people; see `common.alerts.title_templates`.
         default_title: the heading if it has no `title`. Reading the rule sets it, and it is not stored.
-        stored_search: `search` as it is stored, if reading the rule has converted it. It identifies the search.
-        stored_plan: the same for `plan`.
-        has_new_meaning: its query meant something else when it was stored. Reading the rule sets it.
-        stored_flags: the flags that it is stored with, if they differ from those of a new rule. They have no effect.
     """
 
     name: RuleName
@@ -94,10 +90,6 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     status_ms: int = 0
     skip_down_hosts: bool = False
     default_title: str = ""
-    stored_search: Search | None = None
-    stored_plan: str = ""
-    has_new_meaning: bool = False
-    stored_flags: tuple[str, ...] | None = None
 
     @property
     def watches_status(self) -> bool:
@@ -155,9 +147,8 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def watched(self) -> tuple[object, ...]:
         """The settings that decide which records the rule reads and how it counts them, for comparing versions."""
-        windows = self.above, self.window_ms, self.every_ms, self.stored_plan or self.plan
-        search = self.stored_search or self.search
-        return search, self.topics, self.by, self.kind, windows, self.new_ms, self.changes_at, self.tz
+        windows = self.above, self.window_ms, self.every_ms, self.plan
+        return self.search, self.topics, self.by, self.kind, windows, self.new_ms, self.changes_at, self.tz
 
     def subdivides(self, earlier_by: tuple[str, ...]) -> bool:
         """True if the rule groups by `earlier_by` and perhaps further fields, as `service, env` does for `service`."""
@@ -190,6 +181,20 @@ def first_absence_ms(rule: Rule, start_ms: int) -> int:
     return start_ms + min(rule.absent_ms, WATCH_GRACE_MS)
 
 
+class OriginalSearch(Struct, frozen=True):
+    """The search and the plan of a rule as they are stored, if reading the rule has converted them.
+
+    The rule's stored state is tied to this spelling, so a copy of the entry keeps it. Another would restart the rule.
+
+    Attributes:
+        has_new_meaning: the query meant something else when it was stored.
+    """
+
+    search: Search
+    plan: str
+    has_new_meaning: bool = False
+
+
 class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
     """The creation, change or removal of a rule, as JSON in a message. Of two entries, the higher `version` counts.
 
@@ -206,6 +211,8 @@ class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
         muted_by: the token or user that last muted it.
         removed_topics: in a removal, the topics of the rule. They decide who may learn of the removal.
         hosts: for a status rule, the cluster's hosts when the rule was stored. Only other hosts count as new.
+        original: see OriginalSearch. Reading the entry sets it.
+        knew_texts: its rule for new kinds once told errors apart by their text. Reading the entry sets it.
     """
 
     name: RuleName
@@ -224,6 +231,13 @@ class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
     muted_by: str = ""
     removed_topics: Topics = None
     hosts: tuple[HostEntry, ...] = ()
+    original: OriginalSearch | None = None
+    knew_texts: bool = False
+
+    @property
+    def has_new_meaning(self) -> bool:
+        """True if an upgrade has changed the meaning of its query, and nobody has saved the rule since."""
+        return self.original is not None and self.original.has_new_meaning
 
 
 class GroupEntry(Struct, frozen=True):

@@ -12,7 +12,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common import ids
 from common.alerts.evaluator_protocol import AlertReport, DiagnosisShared, InspectAlerts, RuleReport, ShareDiagnosis
-from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.rule_encoding import RULES
 from common.errors import PeerError, ServiceError
 from common.protocol.admin import Report
 from common.protocol.status_diagnosis import Diagnosis

@@ -17,8 +17,8 @@ from common import ids
 from common.alerts.evaluator_protocol import AlertReport
 from common.alerts.group_mutes import GroupTable, muted_until_ms
 from common.alerts.migrations.earlier_rules import as_replacement
-from common.alerts.migrations.rule_encoding import RULES
-from common.alerts.migrations.rule_table import RuleTable
+from common.alerts.rule_encoding import RULES
+from common.alerts.rule_table import RuleTable
 from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
@@ -369,7 +369,7 @@ def _classify_change(request: falcon.Request, name: str, rule: Rule, stored: _St
         return "created"
     if not is_within(old_entry.rule.topics, request.context.topics):
         raise ForbiddenError(f"the {request.context.principal} may not use the name {name}; choose another one")
-    return "unchanged" if old_entry.rule == rule else "changed"
+    return "unchanged" if old_entry.rule == rule and not old_entry.has_new_meaning else "changed"
 
 
 def _parse_rule(services: AlertServices, request: falcon.Request, name: str) -> Rule:

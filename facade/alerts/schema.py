@@ -22,7 +22,6 @@ SkippedValues = Annotated[
     dict[str, int], Meta(description="By column: values that were not numbers, in the last window")
 ]
 Values = Annotated[dict[str, Cell], Meta(description="The computed columns of the group's row")]
-_Implied = Annotated[bool | None, Meta(description="It has no effect, because `new` or `changes` implies it")]
 
 
 class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename={"lasting": "for"}):
@@ -54,13 +53,8 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     delay: Annotated[Duration | None, Meta(description="With `window` or `absent`: how late records may arrive")] = None
     lasting: Annotated[Duration | None, Meta(description="With `window`: fire and resolve only after this time")] = None
     new: Annotated[Duration | None, Meta(description="Fire for each kind of message not seen for this time")] = None
-    per_kind: _Implied = None
-    per_frame: _Implied = None
-    regressions: _Implied = None
-    skip_ignored: _Implied = None
     changes: Annotated[str | None, Meta(description="Send a daily digest of changes at this time, as in 08:00")] = None
     tz: Annotated[str | None, Meta(description="With `changes`: the zone of that time; by default UTC")] = None
-    ranked: _Implied = None
     status: Annotated[Duration | None, Meta(description="Fire for each status problem that lasts this long")] = None
     skip_down_hosts: Annotated[bool | None, Meta(description="With `absent`: skip hosts reported as down")] = None
 
@@ -183,13 +177,9 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     delay: Annotated[str | None, Meta(description="How late records may arrive; null if the rule learns that")]
     lasting: Annotated[str | None, Meta(description="How long its condition must last before it fires or resolves")]
     new: Annotated[str | None, Meta(description="It fires for any kind of message not seen for this time")]
-    per_kind: Annotated[bool, Meta(description="True with `new`, whose kinds are those of `@record(kind)`")]
-    regressions: Annotated[bool, Meta(description="True with `new`, which reports resolved kinds that are back")]
-    skip_ignored: Annotated[bool, Meta(description="Present with `new`, which skips ignored kinds")] | UnsetType = UNSET
     skip_down_hosts: Annotated[bool, Meta(description="Present if it skips hosts that are down")] | UnsetType = UNSET
     changes: Annotated[str, Meta(description="For a digest: the time of day at which it is due")] | UnsetType = UNSET
     tz: Annotated[str, Meta(description="For a digest: the zone of that time")] | UnsetType = UNSET
-    ranked: Annotated[bool, Meta(description="Present for a digest, whose changes are ranked")] | UnsetType = UNSET
     status: Annotated[str, Meta(description="For a status rule: how long a problem must last")] | UnsetType = UNSET
     state: Annotated[
         Literal["ok", "firing", "muted", "unknown"], Meta(description="`unknown` unless a node has evaluated it")

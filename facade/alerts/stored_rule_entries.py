@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry
+from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import new_version, next_version
 
 
@@ -21,10 +21,13 @@ def with_rule(old: RuleEntry | None, rule: Rule, version: str, position: str, no
             # own keeps that status from being shown to the readers of the new rule.
             entry = replace(entry, revision=version, changed_at=position)
         return entry
-    entry = replace(old, version=version, rule=rule)
+    entry = replace(old, version=version, rule=rule, knew_texts=old.knew_texts and rule.kind is RuleKind.NEW)
+    is_same_search = (rule.query, rule.search, rule.plan) == (old.rule.query, old.rule.search, old.rule.plan)
+    if old.has_new_meaning or not is_same_search:
+        entry = replace(entry, original=None)
     # A longer `absent` time makes a grouped rule look further back, where it may find more senders to watch.
     looks_further_back = bool(rule.by) and rule.absent_ms > old.rule.absent_ms
-    if rule.watched != old.rule.watched or looks_further_back:
+    if rule.watched != old.rule.watched or entry.original != old.original or looks_further_back:
         entry = replace(entry, revision=version, changed_at=position)
     if rule.by != old.rule.by:
         entry = replace(entry, by_changed_ms=now_ms)

@@ -255,8 +255,6 @@ def _check_combination(body: AlertRequest, *, is_computed: bool) -> None:
         _check_digest(body, is_computed=is_computed)
     elif body.tz is not None:
         raise RequestError("tz is the zone of a digest, so it needs changes, such as changes 08:00")
-    elif body.ranked:
-        raise RequestError("ranked describes a digest, so it needs changes, such as changes 08:00")
 
     if body.new is not None:
         _check_new(body, is_computed=is_computed)
@@ -297,9 +295,6 @@ def _check_skip_down_hosts(rule: Rule) -> None:
 
 def _check_options(body: AlertRequest) -> None:
     """Refuse the options that would have no effect on the condition."""
-    for member in ("per_kind", "per_frame", "regressions", "skip_ignored"):
-        if getattr(body, member) and body.new is None:
-            raise RequestError(f"{member} needs new, such as level>=error with new 30d")
     has_window = body.window is not None
     has_absent = body.absent is not None
     if body.every is not None and not has_window:

@@ -15,7 +15,6 @@ from common.alerts.rules import Rule
 from common.errors import UnavailableError
 from common.protocol.search import NO_SEARCH
 from nodes.alerts.delivery_record import StoredDelivery
-from nodes.alerts.migrations.restore_marker import destinations_to_notify
 from nodes.alerts.outbox import WRITE_BACKOFF
 from nodes.alerts.store import AlertStore
 
@@ -30,14 +29,14 @@ async def announce_restore(marker: Path, destinations: Collection[str], store: A
     """
     try:
         made_ms = marker.stat().st_mtime_ns // 1_000_000
-        destinations = destinations_to_notify(marker, destinations)
+        already_notified = marker.read_text().splitlines()  # A marker may list destinations that have the notice.
     except FileNotFoundError:
         return
     notice = Notification(
         id=digest(made_ms), rule=_RULE.name, kind=_RULE.kind, occasion=Occasion.RESTORED, made_ms=made_ms
     )
     draft = StoredDelivery(notification=notice, origin=store.topic.new_id(), destination="", earlier=_RULE)
-    deliveries = [replace(draft, destination=name) for name in destinations]
+    deliveries = [replace(draft, destination=name) for name in destinations if name not in already_notified]
     pauses = WRITE_BACKOFF.pauses()
     while deliveries:
         try:

@@ -57,12 +57,12 @@ from nodes.alerts.destinations import Destinations
 from nodes.alerts.error_tracking.surge_watch import SurgeWatch
 from nodes.alerts.forgetting_erased_values import erased_values
 from nodes.alerts.median_clock import TOLERANCE_MS, epoch_of
-from nodes.alerts.migrations.stored_states import decoded_state
 from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.new_records_poller import RATE_S, Arrivals
 from nodes.alerts.outbox import Outbox
 from nodes.alerts.replacing_erased_examples import SourceSearch
 from nodes.alerts.rule_runtime_state import CHANGE_ATTEMPTS, CHECKPOINT_S, ActiveRule
+from nodes.alerts.state_encoding import decoded_state
 from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()

@@ -5,9 +5,10 @@ This is the only part of alerts that runs on logging nodes.
 
 import time
 
-from common.alerts.evaluator_protocol import Match, Matched
+from msgspec.structs import replace
+
+from common.alerts.evaluator_protocol import Match, Matched, Watch, Watched
 from common.telemetry.metrics import ms_since
-from nodes.alerts.migrations import kind_details
 from nodes.handlers.read_barrier import ReadBarrier
 from nodes.query.query_engine import Scanner
 from nodes.replication.io_runtime import Replicator
@@ -33,5 +34,11 @@ class MatchHandler:
         results, vector = await self._barrier.read(
             request, lambda: self._scanner.match(request, dict(replica.vector), sorted(replica.live_origins()))
         )
-        results = tuple(map(kind_details.as_asked, request.watches, results))
+        results = tuple(map(_with_details_confirmed, request.watches, results))
         return Matched(results=results, node=replica.own, took_ms=ms_since(began_s), vector=vector)
+
+
+def _with_details_confirmed(watch: Watch, result: Watched) -> Watched:
+    if not watch.knows_details:
+        return result
+    return replace(result, tallies=tuple(replace(tally, has_details=True) for tally in result.tallies))

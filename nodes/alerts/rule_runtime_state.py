@@ -22,7 +22,7 @@ from nodes.alerts.condition_factory import condition_of
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.notification_builder import close_query
 from nodes.alerts.conditions.state import ConditionState, condition_id
-from nodes.alerts.migrations.stored_states import encoded_state, state_to_continue
+from nodes.alerts.state_encoding import encoded_state, state_to_continue
 from nodes.alerts.store import RuleProgress
 
 log = structlog.get_logger()

@@ -10,8 +10,8 @@ import structlog
 
 from common import ids
 from common.alerts.evaluator_protocol import AlertReport, Delivery, DiagnosisShared, SentTest
-from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.notifications import Notification, Occasion
+from common.alerts.rule_table import RuleTable
 from common.alerts.rules import TOPIC, pager_refusal
 from common.client.discovery import Discovery
 from common.client.log_client import RetryPolicy, loop_time

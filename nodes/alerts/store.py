@@ -16,8 +16,8 @@ from msgspec import Raw, Struct
 from common import ids
 from common.alerts.evaluator_protocol import JOINED
 from common.alerts.group_mutes import GroupTable
-from common.alerts.migrations.rule_encoding import RULES
-from common.alerts.migrations.rule_table import RuleTable
+from common.alerts.rule_encoding import RULES
+from common.alerts.rule_table import RuleTable
 from common.alerts.rules import GroupEntry, GroupMute, Retirement, Rule, RuleEntry
 from common.client.log_client import LogClient
 from common.client.replicated_objects import KEEP_MS, CompactedTopic
@@ -25,7 +25,7 @@ from nodes.alerts.conditions.state import sources
 from nodes.alerts.delivery_record import StoredDelivery
 from nodes.alerts.forgetting_erased_values import GroupSource, RuleGroup
 from nodes.alerts.migrations.stored_commits import upgraded_commit
-from nodes.alerts.migrations.stored_states import decoded_state
+from nodes.alerts.state_encoding import decoded_state
 
 CHUNK_CHARACTERS = 16_000  # One message holds this many characters of a commit. Each has up to four bytes.
 RETIRED_MS = 366 * 86_400_000  # a retirement is kept for the longest absence

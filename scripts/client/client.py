@@ -771,13 +771,8 @@ class Client:
         absent: Duration | None = None,
         skip_down_hosts: bool | None = None,
         new: Duration | None = None,
-        per_kind: bool | None = None,
-        per_frame: bool | None = None,
-        regressions: bool | None = None,
-        skip_ignored: bool | None = None,
         changes: str | None = None,
         tz: str | None = None,
-        ranked: bool | None = None,
         status: Duration | None = None,
         every: Duration | None = None,
         for_: Duration | None = None,
@@ -804,11 +799,6 @@ class Client:
             new: fire once for each kind of message that has not occurred for this time, or is back after it was
                 resolved. Ignored kinds are left out.
             skip_down_hosts: with `absent` by `@host`, do not report a host of the cluster while it is reported as down.
-            per_kind: `new` implies it.
-            per_frame: `new` implies it.
-            regressions: `new` implies it.
-            skip_ignored: `new` implies it.
-            ranked: `changes` implies it.
             changes: send a digest of the important changes each day at this time, such as `08:00`. It needs no query.
             tz: with `changes`, the zone of that time, such as `Europe/Berlin`; by default UTC.
             status: fire for each problem that the cluster's status has had for this time. It takes no query.
@@ -831,11 +821,6 @@ class Client:
         # The body of the request, in four groups. A flag that is off becomes None, which means that it is not set.
         rule = {"query": query, "notify": notify, "by": by, "cooldown": cooldown, "topic": topic}
         condition = {"above": above, "window": window, "absent": absent, "new": new, "changes": changes, "tz": tz}
-        condition["per_kind"] = per_kind or None
-        condition["per_frame"] = per_frame or None
-        condition["ranked"] = ranked or None
-        condition["regressions"] = regressions or None
-        condition["skip_ignored"] = skip_ignored or None
         condition["skip_down_hosts"] = skip_down_hosts or None
         condition["status"] = status
         timing = {"every": every, "for": for_, "delay": delay}

@@ -32,7 +32,6 @@ from common.protocol.requests_and_replies import (
 )
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.topics import is_internal
-from nodes.alerts.migrations import kind_details
 from nodes.query.query_engine import Scanner
 from nodes.query.reducers.table.result_pages import TablePager
 from nodes.storage.value_types import ABOVE_ALL, Range
@@ -145,7 +144,7 @@ class ModelLog:
                 entries, following = await self.journal.read(request.after, request.limit, **options)
                 reply = Page(entries=tuple(entries), next=following, node="")
             case Match():
-                results = (kind_details.as_asked(watch, self._watch(watch)) for watch in request.watches)
+                results = map(self._watch, request.watches)
                 reply = Matched(results=tuple(results), took_ms=self.took_ms, node="")
             case Tabulate():
                 error = self._error(request.search)

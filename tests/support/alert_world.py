@@ -11,8 +11,8 @@ import msgspec
 from common import ids
 from common.alerts.destinations.catalog import services
 from common.alerts.group_mutes import GroupTable
-from common.alerts.migrations.rule_encoding import RULES
-from common.alerts.migrations.rule_table import RuleTable
+from common.alerts.rule_encoding import RULES
+from common.alerts.rule_table import RuleTable
 from common.alerts.rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
 from common.client.discovery import Discovery
 from common.client.replicated_objects import next_version

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from common import ids
 from common.alerts.evaluator_protocol import RuleReport
-from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Notification, Occasion
+from common.alerts.rule_encoding import RULES
 from common.client.discovery import Discovery
 from common.client.log_client import LogClient
 from common.protocol.log_message import Message

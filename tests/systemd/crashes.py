@@ -51,7 +51,7 @@ def test_the_rules_of_a_healthy_machine_have_no_warning(host):
     for rule in ("failed-units", "new-errors"):
         shown = json.loads(threefold(host, f"alerts show {rule} -o json"))
         assert not shown.get("warning"), shown
-        assert shown["skip_ignored"]
+        assert shown["new"]
 
 
 def test_each_crash_is_one_notification(host):

@@ -199,9 +199,6 @@ class NoticeLayout(Layout):
         """A rare line belongs to the finding above it."""
         return "↳ shortly before" if row.finding == "rare" else row.finding
 
-    def _row_title(self, row: daily_digest_rows.DigestRow) -> str:
-        return headline_of(row.title)  # A digest that the previous release has queued may have whole lines.
-
     def _kind_entry(self, content: NotificationContent) -> str:
         """Return the line that describes one new kind of error in a summary.
 
@@ -567,8 +564,7 @@ def _changes(content: NotificationContent) -> str:
     if not rows:
         return counted(count, "change")
     first = rows[0]
-    headline = headline_of(first.title)
-    subject = plain(f"[{first.service}] {headline}" if first.service else headline, ERROR_BYTES)
+    subject = plain(f"[{first.service}] {first.title}" if first.service else first.title, ERROR_BYTES)
     text = f"{subject} ({first.summary})"
     return f"{text}, and {count - 1:,} more" if count > 1 else text
 

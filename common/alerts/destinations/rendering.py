@@ -117,8 +117,7 @@ class Layout:
             began = datetime.fromisoformat(row.began).astimezone(zone)
             start = f"{number}. {began:%a %H:%M} {self._row_finding(row)}: "
             end = f" ({plain(row.summary, share // 2, self.escapes)})"
-            text = self._row_title(row)
-            subject = f"[{plain(row.service, NAME_BYTES)}] {text}" if row.service else text
+            subject = f"[{plain(row.service, NAME_BYTES)}] {row.title}" if row.service else row.title
             lines.append(start + plain(subject, share - len(f"{start}{end}".encode()), self.escapes) + end)
 
         # `count` includes the less important changes, and those whose rows were erased.
@@ -128,9 +127,6 @@ class Layout:
 
     def _row_finding(self, row: daily_digest_rows.DigestRow) -> str:
         return row.finding
-
-    def _row_title(self, row: daily_digest_rows.DigestRow) -> str:
-        return row.title
 
     def _new_kinds(self, contents: Contents) -> str:
         """Write the body for new kinds of messages: the details of a single kind, or a list of as many as fit."""

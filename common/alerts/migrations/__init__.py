@@ -1,1 +1,1 @@
-"""Converts alert rules that earlier releases have stored into today's form, and back into their stored spelling."""
+"""Converts alert rules that earlier releases have stored into today's form, when they are read."""

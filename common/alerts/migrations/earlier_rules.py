@@ -1,9 +1,4 @@
-"""Completes a rule that an earlier release has stored: its query, its search, its plan and its title.
-
-The states of a rule are tied to the stored spelling of its search, in this release and in 0.10.0. A new spelling would
-count as an edit, and restart the rule. So a converted rule keeps that spelling in `stored_search`, and is written back
-with it.
-"""
+"""Completes a rule that an earlier release has stored: its options, query, search, plan and title."""
 
 import contextlib
 import functools
@@ -11,7 +6,8 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from common.alerts.rules import MOST_RULES, Rule, RuleEntry, RuleKind
+from common.alerts.migrations.wrapped_options import unwrapped_rule
+from common.alerts.rules import MOST_RULES, OriginalSearch, Rule, RuleEntry, RuleKind
 from common.errors import InvalidMessageError, RequestError
 from common.protocol.search import Search
 from common.query.conditions import bare_numbers
@@ -30,7 +26,7 @@ _Staged = TypeVar("_Staged", Plan, StagedQuery)
 _CACHED_VERSIONS = 3 * MOST_RULES
 
 
-class SetupTitle(NamedTuple):
+class _SetupTitle(NamedTuple):
     """The title for a rule of this kind whose query, up to its `where`, is this one."""
 
     kind: RuleKind
@@ -39,32 +35,61 @@ class SetupTitle(NamedTuple):
 
 
 # The setup of release 0.7.0 has stored these rules without titles.
-SETUP_TITLES = {
-    "failed-requests": SetupTitle(
+_SETUP_TITLES = {
+    "failed-requests": _SetupTitle(
         RuleKind.COMPUTED,
         "status>=100 status<600 | stats count() as requests, count() if (status>=500) as failed,"
         " last(status) if (status>=500) as threefold.example by @service | math failed / requests as rate",
         "{@service}: {rate:%} of requests fail ({failed} of {requests})",
     ),
-    "collectors": SetupTitle(
+    "collectors": _SetupTitle(
         RuleKind.ABSENT,
         "@service=threefold-heartbeat behind_s<300",
         "{@host}: no current logs for {duration}, so its errors raise no alerts;"
         " the machine or its collector is down, or far behind",
     ),
-    "log-backup": SetupTitle(
+    "log-backup": _SetupTitle(
         RuleKind.ABSENT, "@service=threefold-backup", "Threefold: no backup of the log for {duration}"
     ),
-    "digest": SetupTitle(RuleKind.CHANGES, "", "Daily digest: {changes}"),
+    "digest": _SetupTitle(RuleKind.CHANGES, "", "Daily digest: {changes}"),
 }
+
+
+def upgraded_entry(entry: RuleEntry) -> RuleEntry:
+    """Return a stored entry in today's form, with its `original` search if that differs."""
+    if entry.rule is None:
+        return entry
+    stored = unwrapped_rule(entry.rule)
+    rule, is_meaning_new = _upgraded(stored)
+    if rule.search == stored.search and not is_meaning_new:
+        return replace(entry, rule=rule)
+    original = OriginalSearch(stored.search, stored.plan if is_meaning_new else rule.plan, is_meaning_new)
+    return replace(entry, rule=rule, original=original)
 
 
 def upgraded_rule(rule: Rule) -> Rule:
     """Return a stored rule in today's form. An invalid search or query is left for the evaluator to report."""
+    upgraded, _ = _upgraded(rule)
+    return upgraded
+
+
+def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
+    """Prepare a user's rule for the comparison with the entry `old`, which it would replace.
+
+    If the query is unchanged, the rule gets the search of `old`, which an earlier release may have encoded differently.
+    """
+    rule = upgraded_rule(rule)
+    if old is None or old.rule is None or old.has_new_meaning:  # Saving it stores that meaning.
+        return rule
+    if old.rule.query == rule.query and staged_of(old.rule.search) == staged_of(rule.search):
+        return replace(rule, search=old.rule.search)
+    return rule
+
+
+def _upgraded(rule: Rule) -> tuple[Rule, bool]:
+    """Return a rule in today's form, and whether its query meant something else when it was stored."""
     with contextlib.suppress(InvalidMessageError):
-        search = upgraded_search(rule.search)
-        if search != rule.search:
-            rule = replace(rule, search=search, stored_search=rule.search)
+        rule = replace(rule, search=upgraded_search(rule.search))
         rule = _with_earlier_numbers(rule)
 
     # Release 0.3.0 dropped the plan of a computed rule when it copied its entry.
@@ -72,35 +97,16 @@ def upgraded_rule(rule: Rule) -> Rule:
         with contextlib.suppress(RequestError):
             rule = replace(rule, plan=encoded_plan(parse_table(rule.query, has_topics=True).plan))
 
+    reparsed = None
     with contextlib.suppress(InvalidMessageError):
-        rule = _in_todays_grammar(rule)
+        reparsed = _in_todays_grammar(rule)
+    rule = reparsed or rule
 
     # The default fits only if the user has changed nothing but the threshold, which comes after `where`.
-    known = SETUP_TITLES.get(rule.name)
+    known = _SETUP_TITLES.get(rule.name)
     if known and not rule.title and known.kind is rule.kind and known.query == rule.query.partition(" | where ")[0]:
         rule = replace(rule, default_title=known.title)
-    return rule
-
-
-def as_stored(rule: Rule) -> Rule:
-    """Return a rule as it is written back: with the stored spelling of its search, and without a default title."""
-    rule = replace(rule, search=rule.stored_search or rule.search, plan=rule.stored_plan or rule.plan)
-    return replace(rule, stored_search=None, stored_plan="", has_new_meaning=False, default_title="")
-
-
-def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
-    """Prepare a user's rule for the comparison with the entry `old`, which it would replace.
-
-    If the query is unchanged, the rule gets the stored search, which an earlier release may have spelled differently.
-    """
-    rule = upgraded_rule(rule)
-    if old and old.rule and old.rule.kind is rule.kind:
-        rule = replace(rule, stored_flags=old.rule.stored_flags)
-    if old and old.rule and old.rule.has_new_meaning:  # Saving it stores that meaning.
-        return rule
-    if old and old.rule and old.rule.query == rule.query and staged_of(old.rule.search) == staged_of(rule.search):
-        return replace(rule, search=old.rule.search, stored_search=old.rule.stored_search)
-    return rule
+    return rule, reparsed is not None
 
 
 @functools.lru_cache(maxsize=_CACHED_VERSIONS)
@@ -114,10 +120,13 @@ def _with_earlier_numbers(rule: Rule) -> Rule:
 
 
 @functools.lru_cache(maxsize=_CACHED_VERSIONS)
-def _in_todays_grammar(rule: Rule) -> Rule:
-    """Give a rule the meaning that its query has today. If that is no longer valid, it keeps the stored one."""
+def _in_todays_grammar(rule: Rule) -> Rule | None:
+    """Give a rule the meaning that its query has today, or return None if it has that already.
+
+    If the query is no longer valid, the rule keeps the stored meaning.
+    """
     if not has_new_meaning(rule.query):
-        return rule
+        return None
     stored_terms = _terms_of(rule.search, rule.plan)
     has_topics = all(term.subject != "@topic" for term in stored_terms)  # Otherwise that was stored as a field.
     try:
@@ -127,14 +136,13 @@ def _in_todays_grammar(rule: Rule) -> Rule:
         else:
             parsed, plan = parse(rule.query, has_topics=has_topics), ""
     except RequestError:
-        return replace(rule, has_new_meaning=True)
+        return rule
     search = encoded_search(_with_stored_formats(parsed, rule) if isinstance(parsed, StagedQuery) else parsed)
 
     # Each change of the grammar has made words into something else. So a rule that lacks none was stored since.
     if stored_terms <= _terms_of(search, plan):
-        return rule
-    rule = replace(rule, stored_search=rule.stored_search or rule.search, stored_plan=rule.plan)
-    return replace(rule, search=search, plan=plan, has_new_meaning=True)
+        return None
+    return replace(rule, search=search, plan=plan)
 
 
 def _terms_of(search: Search, plan: str) -> set[Term]:

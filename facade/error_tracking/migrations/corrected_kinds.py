@@ -9,7 +9,7 @@ import re
 import time
 from collections.abc import Callable, Iterator
 
-from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.rule_encoding import RULES
 from common.error_tracking.migrations.earlier_kinds import MAY_BE_CORRECTED
 from common.errors import InvalidMessageError, RequestError, ServiceError
 from common.query.conditions.condition_tree import And, Builtin, Condition, Contains, Equals, Regex, Term, terms

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Container, Iterator, Mapping
 
 from prometheus_client.core import Metric
 
-from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.rule_encoding import RULES
 from common.errors import RequestError, ServiceError
 from common.protocol.admin import Report
 from common.protocol.status_diagnosis import Diagnosis
@@ -79,7 +79,7 @@ class ChangedQueries:
         }
         paced_names = self._client.scheduler.paced(sorted(earlier_queries))
         self._names = {
-            "rule": sorted(name for name, entry in rules.items() if entry.rule and entry.rule.has_new_meaning),
+            "rule": sorted(name for name, entry in rules.items() if entry.has_new_meaning),
             "saved search": [name for name in paced_names if has_new_meaning(earlier_queries[name])],
         }
         if not any(self._names.values()):

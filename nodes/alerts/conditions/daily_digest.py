@@ -3,8 +3,6 @@
 from collections.abc import Sequence
 from datetime import datetime, time, timedelta
 
-from msgspec.structs import replace
-
 from common import ids
 from common.alerts import daily_digest_rows
 from common.alerts.evaluator_protocol import MatchTally, Watch
@@ -18,7 +16,7 @@ from common.text.plurals import counted
 from nodes.alerts.conditions.base import RETRY_MS, Condition
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import ID_CHARACTERS
-from nodes.alerts.conditions.state import ConditionState, condition_id, digest
+from nodes.alerts.conditions.state import ConditionState, digest
 
 ARRIVAL_MS = 10_000  # A digest waits this long for the last lines of its day.
 LONGEST_MS = 7 * DAY_MS + HOUR_MS  # A longer range could not be compared with the week before.
@@ -124,10 +122,6 @@ class DailyDigest(Condition):
             self.state.closing.append(self._notification(report, since_ms, until_ms))
         self.state.checked_ms = self.state.digested_ms = until_ms
         self.must_store = True
-
-    def stored(self) -> ConditionState:
-        """In the stored format, the id of the condition leaves out the time of the digest."""
-        return replace(self.whole_state(), condition=condition_id(self.entry, replace(self.rule, changes_at="")))
 
     def _notification(self, report: ChangeReport, since_ms: int, until_ms: int) -> Notification:
         """Build the notification of a digest.

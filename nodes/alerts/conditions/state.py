@@ -239,7 +239,7 @@ class ConditionState(Struct, omit_defaults=True):
 def condition_id(entry: RuleEntry, rule: Rule) -> str:
     """A digest of all that a state depends on. An any-match rule keeps its state when its query changes."""
     # The revision gives new ids to a rule that is changed back. Otherwise its notifications count as repeats.
-    search = rule.stored_search or rule.search
+    search = entry.original.search if entry.original else rule.search
     searched = None if rule.kind is RuleKind.ANY else (search, rule.above, rule.window_ms, entry.revision)
     return digest(entry.origin, rule.kind, rule.by, rule.topics, searched)
 

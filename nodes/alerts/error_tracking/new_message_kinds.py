@@ -189,8 +189,6 @@ class NewKinds(Condition):
                 continue
             else:
                 self._add_candidate(key, tally)
-                if tally.group and not tally.has_details:  # A node that is not upgraded yet has classified it.
-                    self._candidates_to_respell[key] = None
                 if has_service:
                     self._services.setdefault(key, tally.group[0])
                 self._kind_detector.count(key, tally.messages, self._now_ms)
@@ -608,7 +606,7 @@ class NewKinds(Condition):
             matches = self._matches_of(kind)
             example = await tables.first_message(self.rule, matches.ids) if matches else None
             examples.append(example)
-            if example and matches:
+            if example and matches and self.entry.knew_texts:
                 text = await lost_text_of(tables, self.rule, self._known, kind.group, example, time_ms=matches.from_ms)
                 if text:
                     lost_texts[kind.forms[0]] = text

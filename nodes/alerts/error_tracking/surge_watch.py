@@ -148,6 +148,7 @@ class SurgeWatch:
                 topics=source.topics,
                 by=(RECORD_KEY,),
                 needs_ids=False,
+                knows_details=True,
             )
             for source in marks_of
         )

@@ -21,8 +21,6 @@ async def lost_text_of(
 
     Several kinds may have the same text, so the caller lets only one of them pass as known.
     """
-    if rule.stored_flags is None or "per_kind" in rule.stored_flags:
-        return None
     message = DecodedMessage(example.msg, example.fields)
     features = exception_dimensions.features_of(example.msg, message.fields)
     text = exception_dimensions.kind_text(message.form, masking_for_patterns.form_of(features.cause), features)

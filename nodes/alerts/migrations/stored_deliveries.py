@@ -1,9 +1,13 @@
 """Fills in what the deliveries of earlier releases lack, before the evaluator's ledger takes them over."""
 
+import msgspec
 from msgspec.structs import replace
 
+from common.alerts.daily_digest_rows import DigestRow
 from common.alerts.migrations.earlier_rules import upgraded_rule
+from common.alerts.notifications import DIGEST_NOTES, Notification
 from common.alerts.rules import Rule
+from common.error_tracking.headline_from_line import headline_of
 from nodes.alerts.delivery_record import StoredDelivery
 
 GIVEN_UP_MS = 86_400_000  # Release 0.3.0 gave up a delivery after a day, and did not store when.
@@ -18,6 +22,8 @@ def upgrade_delivery(delivery: StoredDelivery, rule: Rule | None, *, is_for_page
         delivery.failed_ms = notification.made_ms + GIVEN_UP_MS
     if delivery.state != "pending":
         return
+    if notification.is_digest:
+        delivery.notification = _with_headlines(notification)
 
     # Release 0.3.0 did not store `routed`. Without it, all destinations of the rule would count as added.
     if rule and not delivery.routed and delivery.destination in rule.notify:
@@ -30,3 +36,12 @@ def upgrade_delivery(delivery: StoredDelivery, rule: Rule | None, *, is_for_page
             delivery.notification = replace(notification, is_over=True)
         else:
             delivery.state = "gathered"
+
+
+def _with_headlines(digest: Notification) -> Notification:
+    """Shorten the titles of a digest's rows. Up to release 0.10.0, they could be whole lines, with time and level."""
+    values = dict(digest.values)
+    for name in values.keys() - {DIGEST_NOTES}:
+        row = msgspec.json.decode(str(values[name]), type=DigestRow)
+        values[name] = msgspec.json.encode(replace(row, title=headline_of(row.title))).decode()
+    return replace(digest, values=tuple(values.items()))

@@ -1,24 +1,12 @@
-"""Encodes and decodes the stored state of a rule's condition, and converts those of earlier releases."""
-
-import msgspec
-from msgspec import Raw
-from msgspec.structs import asdict
+"""Converts the states of rules' conditions that earlier releases have stored."""
 
 from common.alerts.rules import Rule, RuleEntry, RuleKind
 from nodes.alerts.conditions.state import ConditionState, GroupState, StoredRegressions, condition_id
 from nodes.alerts.migrations import sliding_windows
-from nodes.alerts.migrations.sliding_windows import StoredState
 
 
-def encoded_state(state: ConditionState, rule: Rule) -> bytes:
-    """Encode a state so that release 0.10.0 can continue from it, too."""
-    return msgspec.json.encode(sliding_windows.in_periods(state, rule) if rule.slides_by_default else state)
-
-
-def decoded_state(stored: Raw) -> StoredState:
-    """Decode a state, to inspect its groups. A condition continues from the result of `state_to_continue`."""
-    state = msgspec.json.decode(stored, type=StoredState)
-
+def upgrade_groups(state: ConditionState) -> None:
+    """Convert the groups of a state that was just decoded, in place."""
     # Release 0.3.0 had no `has_unreported`: any `count` meant unreported matches. For an absence, that release counted
     # the matches which ended it, and those now belong in `ending`.
     for group in state.groups:
@@ -29,19 +17,12 @@ def decoded_state(stored: Raw) -> StoredState:
             group.ids = ()
         if group.count:
             group.has_unreported = True
-    return state
 
 
-def state_to_continue(stored: Raw, entry: RuleEntry, rule: Rule) -> ConditionState:
-    """Decode the state from which a rule continues."""
-    members = asdict(decoded_state(stored))
-    exact_steps = members.pop("sliding")
-    state = ConditionState(**members)
-    if exact_steps:
-        sliding_windows.restore_steps(state, exact_steps)
-        return state
+def upgrade_progress(state: ConditionState, entry: RuleEntry, rule: Rule) -> None:
+    """Convert a state from which a rule continues, in place. It must be one that was stored without `sliding`."""
     if state.condition != condition_id(entry, rule):  # The rule was edited since, so the log will be queried anyway.
-        return state
+        return
 
     # Release 0.3.0 stored groups, but no `checked_ms`.
     if state.groups and not (state.checked_ms or state.is_edited):
@@ -56,7 +37,6 @@ def state_to_continue(stored: Raw, entry: RuleEntry, rule: Rule) -> ConditionSta
     # Up to release 0.10.0, regressions were optional. Those among the lines that the rule has judged are no news.
     if rule.kind is RuleKind.NEW and state.checked_ms and not state.regressions:
         state.regressions = StoredRegressions(since_ms=state.checked_ms)
-    return state
 
 
 def _convert_absence(state: ConditionState, rule: Rule) -> None:

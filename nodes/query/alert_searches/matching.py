@@ -30,7 +30,6 @@ from common.query.arrow.columns import constant
 from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.conditions.searching_later_parts import has_kinds, with_later_parts
 from common.query.grouping.group_by_dimensions import refuse_unknown
-from common.query.migrations.stored_searches import upgraded_search
 from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.topics import Topics
 from nodes.query import live_feed
@@ -148,10 +147,7 @@ class _Scan:
         """Attach a watch to the cursor for its position, and return its watcher, or its error if invalid."""
         watch_range = _WatchRange(watch.position, watch.also, watch.until)
         try:
-            # An evaluator of the previous release sends a rule's search as it was stored.
-            search = upgraded_search(watch.search)
-            if not has_kinds(watch.by):
-                search = with_later_parts(search)
+            search = watch.search if has_kinds(watch.by) else with_later_parts(watch.search)
             watcher = _Watcher(structs.replace(watch, search=search), self._view_of)
             if watch_range not in self._opened:
                 self._opened[watch_range] = self._open(watch_range)

@@ -31,9 +31,10 @@ from scripts.shared.client_calls import ApiError
 
 MEMBERS = [  # The keys that a rule may have in a TOML file.
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
-    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind", "per_frame"),
-    *("changes", "tz", "ranked", "regressions", "skip_ignored", "title", "status", "skip_down_hosts"),
+    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new"),
+    *("changes", "tz", "title", "status", "skip_down_hosts"),
 ]
+RETIRED_MEMBERS = ("per_kind", "per_frame", "regressions", "skip_ignored", "ranked")  # A file may still have them.
 PREVIEW_LINES = 10
 CHECK_S = 3.0  # after this time, `list` checks no further rule for stopped groups
 _CONDITIONS = {
@@ -86,8 +87,6 @@ def alerts() -> None:
 @click.option("--absent", metavar="DURATION", help="Fire when nothing has matched for this long, such as 26h.")
 @click.option("--skip-down-hosts", is_flag=True, default=None, help="With --absent: skip hosts reported as down.")
 @click.option("--new", metavar="DURATION", help="Fire once for each kind of message unseen for this long, such as 30d.")
-@click.option("--per-kind", "--per-frame", "--regressions", "--skip-ignored", is_flag=True, default=None, hidden=True)
-@click.option("--ranked", is_flag=True, default=None, hidden=True)  # `--new` and `--changes` imply the hidden flags.
 @click.option("--changes", metavar="TIME", help="Send a digest of the day's changes at this time, such as 08:00.")
 @click.option("--tz", metavar="ZONE", help="With --changes: a zone such as Europe/Berlin; by default the local one.")
 @click.option("--status", metavar="DURATION", help="Fire for each status problem that lasts this long, such as 2m.")
@@ -380,7 +379,7 @@ def _read_rules(file: Path) -> dict[str, dict[str, Any]]:
     rules = document.get("alerts")
     if not isinstance(rules, dict) or not all(isinstance(rule, dict) for rule in rules.values()):
         raise ApiError(f"{file} is not a file of rules; {_EXAMPLE}")
-    return rules
+    return {name: {key: rule[key] for key in rule if key not in RETIRED_MEMBERS} for name, rule in rules.items()}
 
 
 def _plan_changes(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[str, str]:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from common.data_folder import last_backup_record
 from common.errors import DamagedError, FatalError
-from scripts.installer.migrations.backup_jobs import BACKUP_CRON_JOB, plan_keeping_cron_job, plan_unit_upgrade
+from scripts.installer.migrations.backup_jobs import plan_unit_upgrade
 from scripts.installer.unit_templates import template
 from scripts.machine.files_programs_systemd import UNITS, SetupError
 from scripts.machine.service_installation import PROGRAM, TEMPORARY, why_unusable
@@ -20,6 +20,7 @@ BACKUP_UNIT = "threefold-backup.service"
 BACKUP_TIMER = "threefold-backup.timer"
 BACKUP_TIMER_STAMP = f"/var/lib/systemd/timers/stamp-{BACKUP_TIMER}"  # systemd makes it at the timer's first start.
 BACKUP_TIMER_LINK = f"{UNITS}/timers.target.wants/{BACKUP_TIMER}"  # exists while the timer is enabled
+BACKUP_CRON_JOB = "/etc/cron.daily/threefold-backup"  # A host that has this job keeps it, and gets no timer.
 UNIT_FILE = f"{UNITS}/{BACKUP_UNIT}"
 
 _BACKUP_COMMAND = re.compile(r"(?m)^ExecStart=(?P<program>/\S+) backup (?:--full )?(?P<target>/\S+)")
@@ -51,7 +52,7 @@ class DailyBackup:
         """
         plan, machine = self._plan, self._machine
         if machine.has(BACKUP_CRON_JOB):
-            plan_keeping_cron_job(plan, folder)
+            _plan_keeping_cron_job(plan, folder)
             return
 
         self.plan_update()
@@ -136,3 +137,12 @@ class DailyBackup:
             self._machine.run("systemctl", "start", BACKUP_UNIT)
         except SetupError as error:
             raise SetupError(f"the backup has failed. {self._machine.journal_of(BACKUP_UNIT)}") from error
+
+
+def _plan_keeping_cron_job(plan: SetupPlan, folder: str | None) -> None:
+    """Note that the existing cron job is kept instead of a unit. `folder` is `--backup`, which must be the job's."""
+    # Find the absolute paths in the job, without its comments. One of them must be the requested target.
+    paths_of_job = re.findall(r"""/[^\s"';]+""", re.sub("#.*", "", plan.machine.read(BACKUP_CRON_JOB)))
+    if folder and Path(folder, "threefold") not in map(Path, paths_of_job):
+        plan.refuse(f"{BACKUP_CRON_JOB} backs up into another folder: edit or delete it")
+    plan.note(f"{BACKUP_CRON_JOB} is kept, and no second backup is set up")

@@ -13,15 +13,14 @@ from typing import Any
 
 from common.alerts.destinations import catalog
 from common.alerts.host_machine_lookup import machine_query
-from common.alerts.migrations.earlier_rules import SETUP_TITLES
 from common.alerts.title_templates import STATUS_TITLE
 from common.protocol.status_diagnosis import HOST_DOWN
 from common.query.grouping.group_by_dimensions import ENVIRONMENT, STATUS
 from common.query.records.service_and_host import COLLECTOR_HOST
 from common.query.values.text_normalisation import FAILED_UNIT
 from scripts.client.errors import HintWarning
+from scripts.installer.host.daily_backup_timer import BACKUP_CRON_JOB
 from scripts.installer.migrations import earlier_alert_rules
-from scripts.installer.migrations.earlier_alert_rules import OLD_BACKUP_RULE
 from scripts.machine.files_programs_systemd import SETTINGS, SetupError
 from scripts.machine.setup_plan import SetupPlan, say
 from scripts.shared.local_systemd_service import CONFIG, NOTIFY_URL, LocalHost
@@ -51,7 +50,12 @@ CLUSTER_RULES = {  # These watch Threefold's own hosts. A single host gets only 
     # The other hosts log this every 30 s, and stop when the host is back or removed. See `host_down_warnings`.
     "hosts": f"'\"{HOST_DOWN}\" cluster_host=* level>=warn' --above 0 --window 2m --every 1m --by cluster_host",
 }
-TITLES = {name: known.title for name, known in SETUP_TITLES.items()} | {
+TITLES = {
+    "collectors": (
+        "{@host}: no current logs for {duration}, so its errors raise no alerts;"
+        " the machine or its collector is down, or far behind"
+    ),
+    "digest": "Daily digest: {changes}",
     "new-errors": "{@service}{in_environment}: {error}",
     "failed-units": "{@host}{in_environment}: {error}",
     "failed-requests": "{@service}{in_environment}: {rate:%} of requests fail ({failed} of {requests})",
@@ -59,6 +63,9 @@ TITLES = {name: known.title for name, known in SETUP_TITLES.items()} | {
     "hosts": "Threefold: the host {cluster_host} is down, or cut off from the cluster",
     "log-backup": "{@host}: no backup of Threefold's log for {duration}",
 }
+# The arguments and the title of `log-backup` on a host with BACKUP_CRON_JOB, which does not name its host in the log.
+_CRON_BACKUP_RULE = ("@service=threefold-backup --absent 26h", "Threefold: no backup of the log for {duration}")
+SECOND_BACKUP_RULE = "host-backups"  # The name for `log-backup` if a rule of that name is not grouped by host.
 RULES_BY_MACHINE = ("collectors", "log-backup")  # They watch each machine until it is retired.
 
 
@@ -66,7 +73,7 @@ def retire_machine(host: LocalHost, name: str) -> None:
     """Stop watching the collector and the backups of a machine, until it sends again."""
     with host.client() as client:
         for rule in client.alerts():
-            if rule["name"] in (*RULES_BY_MACHINE, OLD_BACKUP_RULE) and rule.get("by") == ["@host"]:
+            if rule["name"] in (*RULES_BY_MACHINE, SECOND_BACKUP_RULE) and rule.get("by") == ["@host"]:
                 client.retire_alert(rule["name"], {"@host": name})
 
 
@@ -131,7 +138,7 @@ class SetupRules:
             if rule == "digest":
                 names = [name for name in names if not catalog.services()[self._destinations[name]].limits.is_pager]
             if names and rule not in skipped:
-                form = earlier_alert_rules.required_form(self._machine, rule) or (arguments, TITLES[rule])
+                form = _CRON_BACKUP_RULE if self._watches_cron_job(rule) else (arguments, TITLES[rule])
                 command = _add_command(rule, *form, names)
                 description = f"add the rule {rule}, unless it exists: it notifies {', '.join(names)}"
                 self._plan.add(
@@ -148,6 +155,9 @@ class SetupRules:
     def plan_test(self) -> None:
         if self._destinations:
             self._plan.add("send a test notification", self._test_notification)
+
+    def _watches_cron_job(self, rule: str) -> bool:
+        return rule == "log-backup" and self._machine.has(BACKUP_CRON_JOB)
 
     def _add_rule(self, name: str, command: Sequence[str]) -> None:
         """Run `command` to add a rule unless it exists, and record its name so that later runs skip it.
@@ -172,13 +182,15 @@ class SetupRules:
 
     def _watch_backups_of_each_host(self) -> None:
         """Make sure that some rule fires if the backups of a single host stop."""
-        if earlier_alert_rules.needs_second_backup_rule(self._stored_rules()):
+        # A rule that is not grouped by host stays quiet while any host makes backups.
+        existing = self._stored_rules()
+        if "log-backup" in existing and not existing["log-backup"].get("by") and SECOND_BACKUP_RULE not in existing:
             arguments, title = RULES["log-backup"], TITLES["log-backup"]
-            self._host.threefold(*_add_command(OLD_BACKUP_RULE, arguments, title, self._notified))
+            self._host.threefold(*_add_command(SECOND_BACKUP_RULE, arguments, title, self._notified))
 
     def _offer_updates(self) -> None:
-        current_forms = {name: (arguments, TITLES[name]) for name, arguments in RULES.items()}
-        earlier_alert_rules.offer_updates(self._machine, self._stored_rules(), current_forms)
+        current_forms = {name: (RULES[name], TITLES[name]) for name in RULES if not self._watches_cron_job(name)}
+        earlier_alert_rules.offer_updates(self._stored_rules(), current_forms, SECOND_BACKUP_RULE)
 
     def _offer_failed_units(self) -> None:
         """Print the commands that add the rule `failed-units` to an older setup, unless it exists.

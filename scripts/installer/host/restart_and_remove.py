@@ -8,6 +8,7 @@ from pathlib import Path
 from scripts.client.errors import Error
 from scripts.installer import collector_restart_remove, collector_service
 from scripts.installer.host.daily_backup_timer import (
+    BACKUP_CRON_JOB,
     BACKUP_TIMER,
     BACKUP_TIMER_STAMP,
     BACKUP_UNIT,
@@ -16,7 +17,6 @@ from scripts.installer.host.daily_backup_timer import (
 from scripts.installer.host.default_alert_rules import RULES_BY_MACHINE, retire_machine
 from scripts.installer.invitations import untrust_replaced_ca
 from scripts.installer.invitations.pending_edits import note_pending_edits
-from scripts.installer.migrations.backup_jobs import BACKUP_CRON_JOB
 from scripts.machine.files_programs_systemd import SETTINGS, SOURCES, Machine, SetupError
 from scripts.machine.setup_plan import SetupPlan
 from scripts.shared.local_systemd_service import ACCOUNT, CONFIG, UNIT, LocalHost

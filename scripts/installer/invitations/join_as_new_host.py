@@ -14,13 +14,12 @@ from common import VERSION, hostport
 from common.cluster.host_roster import https_url, ports_of
 from common.security.join_codes import HostTerms, content_digest
 from nodes.hazelcast import java_and_jar_lookup
-from scripts.installer.host.daily_backup_timer import BACKUP_TIMER
+from scripts.installer.host.daily_backup_timer import BACKUP_CRON_JOB, BACKUP_TIMER
 from scripts.installer.host.default_alert_rules import ADDED_RULES
 from scripts.installer.invitation_codes import InvitationCode
 from scripts.installer.invitations import address_and_port_checks
 from scripts.installer.invitations.config_editing import edited
 from scripts.installer.invitations.shared_settings import VARIABLES
-from scripts.installer.migrations.backup_jobs import BACKUP_CRON_JOB
 from scripts.installer.setup_join import SET_ASIDE, Enrollment
 from scripts.installer.unit_templates import template
 from scripts.machine.files_programs_systemd import SETTINGS, UNITS, SetupError

@@ -1,20 +1,8 @@
-"""Keeps the backup's cron job that the manual of release 0.6.0 described, and upgrades the backup unit of 0.7.0."""
+"""Upgrades the backup unit that the setup of release 0.7.0 has written."""
 
 import re
-from pathlib import Path
 
 from scripts.machine.setup_plan import SetupPlan
-
-BACKUP_CRON_JOB = "/etc/cron.daily/threefold-backup"
-
-
-def plan_keeping_cron_job(plan: SetupPlan, folder: str | None) -> None:
-    """Note that the existing cron job is kept instead of a unit. `folder` is `--backup`, which must be the job's."""
-    # Find the absolute paths in the job, without its comments. One of them must be the requested target.
-    paths_of_job = re.findall(r"""/[^\s"';]+""", re.sub("#.*", "", plan.machine.read(BACKUP_CRON_JOB)))
-    if folder and Path(folder, "threefold") not in map(Path, paths_of_job):
-        plan.refuse(f"{BACKUP_CRON_JOB} backs up into another folder: edit or delete it")
-    plan.note(f"{BACKUP_CRON_JOB} is kept, and no second backup is set up")
 
 
 def plan_unit_upgrade(plan: SetupPlan, unit_file: str, command: re.Match[str]) -> None:

@@ -8,8 +8,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from scripts.installer.migrations.alert_rule_updates import Settings, settings_of, update_of
-from scripts.installer.migrations.backup_jobs import BACKUP_CRON_JOB
-from scripts.machine.files_programs_systemd import Machine
 from scripts.machine.setup_plan import say
 
 Form = tuple[str, str]
@@ -55,7 +53,6 @@ _RULES_OF_0_7 = {  # The same for release 0.7.0, which had no titles.
     "collectors": (RULES_OF_0_8["collectors"][0], ""),
     "log-backup": (RULES_OF_0_8["log-backup"][0], ""),
 }
-OLD_BACKUP_RULE = "host-backups"  # In a cluster, release 0.8.0 added today's `log-backup` under this name.
 
 
 def earlier_defaults(rule: str) -> list[Settings]:
@@ -63,29 +60,16 @@ def earlier_defaults(rule: str) -> list[Settings]:
     return [settings_of(*forms[rule]) for forms in (_RULES_OF_0_9, RULES_OF_0_8, _RULES_OF_0_7) if rule in forms]
 
 
-def required_form(machine: Machine, rule: str) -> Form | None:
-    """Return the earlier form that a rule must keep on this machine, or None if today's fits.
+def offer_updates(alerts: Alerts, current_forms: Mapping[str, Form], second_backup_rule: str) -> None:
+    """Print the commands that would bring the default rules of an earlier setup up to date. No rule is changed.
 
-    That applies to `log-backup` while the backups run from BACKUP_CRON_JOB. That job does not name its host in the log,
-    so today's rule would not see it.
+    `current_forms` has the rules that may be updated. `second_backup_rule` is the name under which setup adds today's
+    `log-backup` beside an earlier one.
     """
-    return RULES_OF_0_8[rule] if rule == "log-backup" and machine.has(BACKUP_CRON_JOB) else None
-
-
-def needs_second_backup_rule(alerts: Alerts) -> bool:
-    """Check whether today's `log-backup` must be added under the name OLD_BACKUP_RULE, because setup changes no rule.
-
-    Up to release 0.8.0, `log-backup` was not grouped by host, so it stays quiet while any host makes backups.
-    """
-    return "log-backup" in alerts and not alerts["log-backup"].get("by") and OLD_BACKUP_RULE not in alerts
-
-
-def offer_updates(machine: Machine, alerts: Alerts, current_forms: Mapping[str, Form]) -> None:
-    """Print the commands that would bring the default rules of an earlier setup up to date. No rule is changed."""
     updates = {}
     for name, alert in alerts.items():
         # Skip the user's own rules, the default rules that have not changed, and any that must keep its old form.
-        if name not in RULES_OF_0_8 or required_form(machine, name):
+        if name not in RULES_OF_0_8 or name not in current_forms:
             continue
         update = update_of(alert, settings_of(*current_forms[name]), earlier_defaults(name))
         if update:
@@ -99,6 +83,6 @@ def offer_updates(machine: Machine, alerts: Alerts, current_forms: Mapping[str, 
         if update.remark:
             say(f"    # {name}: {update.remark}")
         say(f"    sudo threefold alerts add {shlex.join(update.arguments)}")
-    # Once `log-backup` is updated, it does the same as OLD_BACKUP_RULE.
-    if "log-backup" in updates and OLD_BACKUP_RULE in alerts:
-        say(f"    sudo threefold alerts remove {OLD_BACKUP_RULE}")
+    # Once `log-backup` is updated, it does the same as the second rule.
+    if "log-backup" in updates and second_backup_rule in alerts:
+        say(f"    sudo threefold alerts remove {second_backup_rule}")

@@ -148,7 +148,7 @@ def test_a_rolling_upgrade_repeats_nothing_loses_nothing_and_ends_nothing_falsel
         repeats = len(sent_by(hook, "plain", host="failing"))
         eventually(lambda: len(sent_by(hook, "plain", host="failing")) > repeats, timeout_s=60)
         eventually(lambda: len(sent_by(hook, "kinds")) > 1)
-        assert [None, "shop.py:refund"] == [sent["values"].get("frame") for sent in sent_by(hook, "kinds")]
+        assert ["shop.py:pay", "shop.py:refund"] == [sent["values"].get("frame") for sent in sent_by(hook, "kinds")]
         assert [] == sent_by(hook, "digest")
 
     for name in ("hook", "spare"):

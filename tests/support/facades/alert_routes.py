@@ -1,6 +1,6 @@
 """Calls the routes of alert rules, and builds rules for them."""
 
-from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.rule_encoding import RULES
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
 from facade.alerts import validation

@@ -4,8 +4,8 @@ from unittest.mock import Mock
 
 from common import ids
 from common.alerts.migrations import earlier_rules
-from common.alerts.migrations.rule_encoding import RULES
-from common.alerts.migrations.rule_table import RuleTable
+from common.alerts.rule_encoding import RULES
+from common.alerts.rule_table import RuleTable
 from common.alerts.rules import MOST_RULES, Rule, RuleEntry
 from common.query.protocol.search import encoded_search
 from common.query.syntax.parser import parse

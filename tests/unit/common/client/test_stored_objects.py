@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from common import ids
 from common.alerts.group_mutes import GroupTable
-from common.alerts.migrations.rule_encoding import RULES
-from common.alerts.migrations.rule_table import RuleTable
+from common.alerts.rule_encoding import RULES
+from common.alerts.rule_table import RuleTable
 from common.alerts.rules import GroupMute, Rule, RuleEntry
 from common.client import token_cache_file
 from common.client.replicated_objects import (
@@ -54,11 +54,11 @@ def test_a_change_wins_over_an_entry_from_a_clock_that_is_ahead():
     assert new_version(replaced) > replaced.version
 
 
-@pytest.mark.parametrize("option", ["delay_ms", "for_ms", "new_ms"])
-def test_a_later_option_is_stored_in_the_search(option):
+@pytest.mark.parametrize("option", ["delay_ms", "for_ms", "new_ms", "status_ms"])
+def test_an_option_is_stored_in_a_member_of_its_own(option):
     entry = entry_at(1, replace(RULE, **{option: 5}))
     text = RULES.encode(entry)
-    assert option not in text
+    assert entry == msgspec.json.decode(text, type=RuleEntry)
     assert entry == RuleTable([text]).entries["errors"]
 
 
@@ -204,11 +204,6 @@ async def test_a_page_that_could_not_be_used_is_read_again():
     assert ("_alerts",) == second.topics
 
 
-def test_each_option_of_a_rule_keeps_its_own_value_beside_the_search():
-    entry = entry_at(1, replace(RULE, search=Search(tree='["word","a"]'), delay_ms=1, for_ms=2, new_ms=3))
-    assert entry == RuleTable([RULES.encode(entry)]).entries["errors"]
-
-
 def test_a_compaction_copies_the_newest_entry_with_the_members_of_later_releases():
     newest = RULES.encode(entry_at(2)).removesuffix("}") + ',"later":1}'
     table = ObjectTable(RULES, [newest, '{"type":"other","name":"errors"}', RULES.encode(entry_at(1))])
@@ -239,10 +234,6 @@ def test_a_mute_by_release_0_3_is_not_attributed_to_the_author_of_an_earlier_one
     assert "ann" == table.entries["errors"].muted_by
     table.add([RULES.encode(entry_at(2, muted_until_ms=9))])
     assert "" == table.entries["errors"].muted_by
-
-
-def test_a_rule_without_later_options_has_no_envelope():
-    assert entry_at(1) == msgspec.json.decode(RULES.encode(entry_at(1)), type=RuleEntry)
 
 
 def test_an_amendment_is_one_millisecond_after_its_entry():

@@ -11,14 +11,13 @@ from msgspec.structs import replace
 
 from common import ids
 from common.alerts.evaluator_protocol import Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
-from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Notification, Occasion
+from common.alerts.rule_encoding import RULES
 from common.alerts.rules import Retirement, RuleEntry, RuleKind
 from common.client.replicated_objects import next_version
-from common.errors import CostlyQueryError, InvalidMessageError, UnavailableError
+from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.search import NO_SEARCH, Search
-from common.query.protocol.search import staged_of
+from common.protocol.search import NO_SEARCH
 from common.telemetry.metrics import Timing
 from facade.alerts import evaluator_client as alerts
 from facade.alerts import handlers, new_message_kinds_preview, preview, preview_query_budget, senders_of_absence_rule
@@ -31,7 +30,6 @@ from scripts.installer.host.default_alert_rules import CLUSTER_RULES
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
 from tests.support.facade import MESSAGES
 from tests.support.facades.alert_routes import Api
-from tests.support.stored_objects import texts_in
 
 RULE = {"query": "level>=error", "notify": ["ops"]}
 ERROR_RATE = """service=api | stats count() as n, count() if (status>=500) as bad by customer
@@ -176,21 +174,11 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
     assert {} == api.entries()
 
 
-NEW_OPTIONS = [{"new": "30d"}, {"absent": "1h", "delay": "5m", "query": ""}, COMPUTED | {"for": "5m"}]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("members", NEW_OPTIONS)
-def test_an_outdated_evaluator_can_neither_ignore_nor_drop_new_options(api, members):
-    """It copies only the members that it knows, and fails on a search that it cannot decode."""
+@pytest.mark.parametrize("members", [{"new": "30d"}, {"absent": "1h", "delay": "5m"}, COMPUTED | {"for": "5m"}])
+def test_a_mute_keeps_the_options_of_a_rule(api, members):
     api("PUT", "/a", RULE | members)
     api("POST", "/a/mute", {"for": "1h"})
 
-    for text in texts_in(api.system.client, RULES.topic):
-        stored = json.loads(text)["rule"]
-        assert not stored.keys() & {"delay_ms", "for_ms", "new_ms"}
-        with pytest.raises(InvalidMessageError, match="need a release after"):
-            staged_of(Search(tree=stored["search"][2]))
     shown = api("PUT", "/a", RULE | members).json
     assert shown == shown | members | {"change": "unchanged", "state": "muted"}
 
@@ -1064,7 +1052,6 @@ def test_an_invalid_digest_is_refused(api, monkeypatch):
         "without by": {"by": "host"},
         "without new": {"new": "1d"},
         "without stats": {"query": "| stats count()"},
-        "ranked describes": {"changes": None, "query": "x", "ranked": True},
         "needs a query": {"changes": None},
         "needs changes": {"changes": None, "query": "x", "tz": "UTC"},
     }

@@ -7,7 +7,7 @@ from asyncio import sleep
 import pytest
 
 from common import config
-from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.rule_encoding import RULES
 from common.alerts.rules import RuleEntry
 from common.client.replicated_objects import new_version
 from common.errors import QueryError
@@ -314,7 +314,7 @@ def test_a_stored_rule_gets_the_new_meaning_without_an_edit(query, meaning):
     ((entry, text),) = RULES.decode([RULES.encode(stored)])
 
     assert (staged_of(current.search), current.plan) == (staged_of(entry.rule.search), entry.rule.plan)
-    assert stored.rule.watched == entry.rule.watched
+    assert (stored.rule.search, stored.rule.plan) == (entry.original.search, entry.original.plan)
     assert text == RULES.encode(entry)
 
 

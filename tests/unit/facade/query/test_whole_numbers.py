@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.rule_encoding import RULES
 from common.alerts.rules import RuleEntry
 from common.client.replicated_objects import new_version
 from common.query.conditions import bare_numbers, numeric_search_terms

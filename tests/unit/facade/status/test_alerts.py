@@ -7,7 +7,7 @@ import pytest
 
 from common import ids
 from common.alerts.evaluator_protocol import AlertReport, InspectAlerts, RuleReport
-from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.rule_encoding import RULES
 from common.alerts.rules import TOPIC, Rule, RuleEntry
 from common.errors import UnavailableError
 from common.protocol.log_message import Message

@@ -14,8 +14,8 @@ from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import RuleNotifier
-from nodes.alerts.migrations.stored_states import encoded_state, state_to_continue
 from nodes.alerts.service import POLICY
+from nodes.alerts.state_encoding import encoded_state, state_to_continue
 from tests.support.alert_world import AlertWorld, new_id
 from tests.support.memory_transport import AsyncMemoryTransport
 from tests.unit.nodes.alerts.conditions.rules import START, condition

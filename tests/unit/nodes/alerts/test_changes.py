@@ -5,8 +5,8 @@ from asyncio import sleep
 
 import pytest
 
-from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Occasion
+from common.alerts.rule_encoding import RULES
 from common.client import replicated_objects
 from common.protocol.requests_and_replies import Forget
 from nodes.alerts import store

@@ -3,10 +3,10 @@
 import asyncio
 import json
 from asyncio import sleep
+from copy import deepcopy
 from datetime import datetime
 from urllib.parse import parse_qsl, urlsplit
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -15,16 +15,15 @@ from common.alerts.daily_digest_rows import DigestRow, notes_of, rows_of, with_r
 from common.alerts.destinations.catalog import services, settings_type
 from common.alerts.destinations.notification_content import Envelope
 from common.alerts.destinations.web_ui_links import named_links
-from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Occasion
-from common.alerts.rules import RuleEntry, RuleKind
+from common.alerts.rules import RuleKind
 from common.analysis.changes.baseline_periods import DAY_MS, HOUR_MS
 from common.errors import TableLimitError
 from common.protocol.log_message import Message
-from common.query.protocol.search import Matcher
 from common.query.protocol.tables import Tabulated
 from nodes.alerts.conditions import cooperative_yielding
 from nodes.alerts.conditions.daily_digest import last_due_ms
+from nodes.alerts.conditions.state import condition_id
 from tests.support.alert_world import START_MS, AlertWorld, new_id
 from tests.support.notifications import content_of
 from tests.support.virtual_time import in_virtual_time
@@ -126,7 +125,7 @@ async def test_a_late_digest_covers_the_missed_days_and_has_the_same_id_on_each_
     fail(rule.log, "disk full", due_ms - HOUR_MS)
     stored = rule.condition.stored()
     for hours in (50, 51):
-        rule.condition = condition(rule.condition.rule, stored, due_ms + hours * HOUR_MS)
+        rule.condition = condition(rule.condition.rule, deepcopy(stored), due_ms + hours * HOUR_MS)
         await rule.at(due_ms + hours * HOUR_MS)
 
     first, second = rule.sent
@@ -243,17 +242,13 @@ async def test_a_destination_that_has_become_a_pager_gets_nothing():
 
 
 @in_virtual_time
-async def test_an_earlier_release_finds_no_match_and_keeps_the_rule_and_its_progress():
+async def test_a_digest_continues_from_the_state_of_an_evaluator_that_took_it_for_an_any_match_rule():
     rule, due_ms = evaluation("disk", tz="UTC")
     digest = rule.condition.rule
-    seen = msgspec.json.decode(RULES.encode(replace(rule.condition.entry, rule=digest)), type=RuleEntry)
-    assert not Matcher(seen.rule.search).matches(Message(new_id(), "disk full"))
-    [(copy, _)] = RULES.decode([msgspec.json.encode(seen).decode()])
-    assert digest == replace(copy.rule, stored_flags=None)
+    any_match = replace(digest, changes_at="", tz="")
 
-    stored = replace(rule.condition.stored(), digested_ms=0)
-    assert stored.kind is RuleKind.ANY
-    earlier = condition(seen.rule, stored, due_ms + HOUR_MS)
+    stored = replace(rule.condition.stored(), condition=condition_id(rule.condition.entry, any_match), digested_ms=0)
+    earlier = condition(any_match, stored, due_ms + HOUR_MS)
     rule.condition = condition(digest, earlier.stored(), due_ms + HOUR_MS)
     fail(rule.log, "disk full", due_ms - HOUR_MS)
     assert ["firing"] == await rule.at(due_ms + HOUR_MS)

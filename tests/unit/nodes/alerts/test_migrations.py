@@ -7,14 +7,17 @@ import pytest
 from msgspec.structs import replace
 
 from common.alerts import title_templates
+from common.alerts.daily_digest_rows import DigestRow, notes_of, rows_of, with_rows
 from common.alerts.migrations.earlier_rules import as_replacement
-from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Occasion
-from common.alerts.rules import RuleEntry
+from common.alerts.rule_encoding import RULES
+from common.alerts.rule_table import RuleTable
+from common.alerts.rules import RuleEntry, RuleKind
 from common.protocol.log_message import Message
 from common.protocol.search import Search
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
+from facade.alerts.stored_rule_entries import with_rule
 from nodes.alerts.conditions.state import condition_id
 from nodes.alerts.delivery_record import FAILED_MS
 from nodes.alerts.migrations.stored_deliveries import upgrade_delivery
@@ -44,7 +47,7 @@ def parsed_rule(name, query, **body):
 def stored_and_read(rule):
     """The entry of a rule, its text, and the entry that is read from that text."""
     stored = RuleEntry(name=rule.name, version="1", rule=rule, origin="1")
-    ((read, text),) = RULES.decode([msgspec.json.encode(stored).decode()])
+    ((read, text),) = RULES.decode([RULES.encode(stored)])
     return stored, text, read
 
 
@@ -68,10 +71,47 @@ def test_an_earlier_search_does_not_restart_its_rule_when_it_is_read_copied_or_s
     assert read.rule == as_replacement(today, read)
 
 
+def test_an_earlier_search_is_kept_until_the_query_is_edited():
+    query, tree = SEARCHES["0.3.0"]
+    _, _, read = stored_and_read(replace(parsed_rule("r", query, absent="1m"), search=Search(tree=tree)))
+
+    def saved(rule):
+        return RuleTable([RULES.encode(with_rule(read, as_replacement(rule, read), "2", "", NOW_MS))]).entries["r"]
+
+    titled, edited = (
+        saved(parsed_rule("r", query, absent="1m", title="Gone")),
+        saved(parsed_rule("r", "x", absent="1m")),
+    )
+
+    assert condition_id(read, read.rule) == condition_id(titled, titled.rule)
+    assert parsed_rule("r", "x").search == edited.rule.search
+    assert "2" == edited.revision
+
+
+@pytest.mark.parametrize(
+    ("flags", "knew_texts"), [({}, True), ({"per_frame": True}, True), ({"per_kind": True}, False)]
+)
+def test_a_rule_that_knew_errors_by_their_text_stays_such_a_rule_after_an_edit(flags, knew_texts):
+    stored = {
+        "name": "r",
+        "query": "",
+        "notify": ["ops"],
+        "search": ["", [], f"[{OPTIONS_TAG},0,0,5000,null]"],
+        **flags,
+    }
+    text = msgspec.json.encode({"type": "rule", "name": "r", "version": "1", "rule": stored}).decode()
+    read = RuleTable([text]).entries["r"]
+
+    edited = RULES.encode(with_rule(read, parsed_rule("r", "x", new="1d"), "2", "", NOW_MS))
+
+    assert knew_texts == read.knew_texts
+    assert knew_texts == RuleTable([edited]).entries["r"].knew_texts
+
+
 DISK = '["and",[["contains",2,"disk"]]]'
 OPTIONS_TAG = '"delay, for and new need a release after 0.4.0"'
 DIGEST_FIELD = "a digest needs a release after 0.6.0"
-# The query and the options of a rule, and the members in which 0.10.0 has stored them.
+# The query and the options of a rule, and the members in which releases up to 0.11.0 have stored them.
 WRAPPED_OPTIONS = [
     (
         "disk",
@@ -80,7 +120,7 @@ WRAPPED_OPTIONS = [
     ),
     (
         "",
-        {"new": "1d", "per_kind": True, "skip_ignored": True},
+        {"new": "1d"},
         {
             "search": ["", [], f'[{OPTIONS_TAG},0,0,86400000,["skip_ignored needs a release after 0.8.0",null]]'],
             "per_kind": True,
@@ -112,6 +152,8 @@ def test_the_options_that_were_stored_inside_a_search_are_read_and_survive_a_cop
 
     assert read.rule == as_replacement(parsed_rule("r", query, **options), read)
     assert copy == read
+    assert "a release after" not in RULES.encode(read)
+    assert not read.knew_texts
 
 
 def test_a_rule_with_an_invalid_search_is_still_read():
@@ -154,6 +196,19 @@ async def test_the_extended_members_of_a_commit_of_0_4_0_are_read():
 
     assert [delivery(1), delivery(2)] == await store.read()
     assert commit["extended_progress"][0] == store.progress(entry)
+
+
+def test_the_whole_lines_in_a_waiting_digest_become_headlines():
+    texts = dict.fromkeys(("finding", "summary", "began", "since", "until", "query", "id"), "x")
+    row = DigestRow(title="disk <*> full", service=None, host=None, important=True, **texts)
+    waiting = delivery(1, kind=RuleKind.ANY)
+    rows = [replace(row, title="2026-01-01 08:00:00 ERROR disk <*> full"), row]
+    waiting.notification = with_rows(waiting.notification, rows, ["A note."])
+
+    upgrade_delivery(waiting, None, is_for_pager=False)
+
+    assert [row, row] == rows_of(waiting.notification)
+    assert ["A note."] == notes_of(waiting.notification)
 
 
 def test_a_failure_of_0_3_0_is_listed_for_a_day_after_its_day_of_retries():

@@ -16,8 +16,8 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts.migrations.rule_encoding import RULES
-from common.alerts.migrations.rule_table import RuleTable
+from common.alerts.rule_encoding import RULES
+from common.alerts.rule_table import RuleTable
 from common.client.replicated_objects import next_version
 from common.protocol.log_message import Message
 from common.protocol.replication import Record

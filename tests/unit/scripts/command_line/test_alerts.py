@@ -459,21 +459,20 @@ def test_a_terminal_gets_the_last_match_and_each_warning_in_one_piece():
     assert warning in shown
 
 
-def test_the_flags_that_new_implies_change_nothing(run, tmp_path):
-    rule = "add", "a", "x", "--notify", "ops", "--new", "1d"
-    run(*rule)
-    for flag in ("--per-kind", "--per-frame", "--regressions", "--skip-ignored"):
-        assert run(*rule, flag)[1].startswith("unchanged a")
-
+def test_a_file_with_retired_flags_still_loads(run, tmp_path):
+    run("add", "a", "x", "--notify", "ops", "--new", "1d")
+    flags = "per_kind = true\nper_frame = false\nregressions = true\nskip_ignored = true"
+    digest = '[alerts.b]\nnotify = "ops"\nchanges = "08:00"\nranked = true'
     file = tmp_path / "rules.toml"
-    file.write_text(f'[alerts.a]\n{RULE}new = "1d"\nper_kind = true')
-    assert "unchanged a\n" == run("apply", file)[1]
+    file.write_text(f'[alerts.a]\n{RULE}new = "1d"\n{flags}\n{digest}')
+
+    assert "unchanged a\ncreated b\n" == run("apply", file)[1]
 
 
 def test_only_a_digest_needs_no_query_and_it_has_the_local_zone(run, client, tmp_path, monkeypatch):
     monkeypatch.setattr("scripts.command_line.commands.alerts.local_zone", lambda: "Asia/Tokyo")
     assert 2 == run("add", "a", "--notify", "ops")[0]
-    assert "has changed" in run("add", "a", "--notify", "ops", "--changes", "08:00", "--ranked")[1]
+    assert "has changed" in run("add", "a", "--notify", "ops", "--changes", "08:00")[1]
     assert "it would have sent" in run("add", "a", "--notify", "ops", "--changes", "08:00")[1]
     assert "daily at 08:00 Asia/Tokyo" in run("list")[1]
     assert "" == client.alert("a")["query"]

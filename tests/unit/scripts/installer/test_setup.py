@@ -13,8 +13,8 @@ from scripts.collector.source_settings import plan_of
 from scripts.installer import collector_service
 from scripts.installer.host import daily_backup_timer, default_alert_rules
 from scripts.installer.host import setup_command as setup
+from scripts.installer.host.daily_backup_timer import BACKUP_CRON_JOB
 from scripts.installer.migrations.alert_rule_updates import settings_of
-from scripts.installer.migrations.backup_jobs import BACKUP_CRON_JOB
 from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8
 from scripts.installer.unit_templates import template
 from scripts.light_cli.program import main as light_main

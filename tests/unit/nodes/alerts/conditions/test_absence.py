@@ -8,7 +8,7 @@ from common.alerts.rules import Retirement
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from nodes.alerts.conditions import absence
 from nodes.alerts.conditions.state import ConditionState, GroupState, Sighting
-from nodes.alerts.migrations.stored_states import state_to_continue
+from nodes.alerts.state_encoding import state_to_continue
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import (
     DB,

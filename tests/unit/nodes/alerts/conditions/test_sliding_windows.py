@@ -1,16 +1,15 @@
-"""The windows of a threshold slide by default, and take over from the fixed ones of the previous release."""
+"""The windows of a threshold slide by default, and take over from the fixed ones of release 0.10.0."""
 
 import msgspec
 import pytest
 
-from nodes.alerts.conditions.state import ConditionState
-from nodes.alerts.migrations.stored_states import encoded_state, state_to_continue
+from nodes.alerts.state_encoding import state_to_continue
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import SECOND, START, condition
 from tests.unit.nodes.alerts.evaluation import Evaluation, parsed_rule
 
 OPTIONS = {"above": 10, "window": "10s"}
-FIXED = {"every": "10s"}  # the windows of the previous release
+FIXED = {"every": "10s"}  # the windows of 0.10.0
 FIRING, RESOLVED = "firing", "resolved"
 # The matches in each second, the rule's `for`, and the notifications
 CASES = {
@@ -29,10 +28,8 @@ def upgrade(run, **options):
     run.condition = condition(rule, state_to_continue(stored, run.condition.entry, rule))
 
 
-def roll_back(run, **options):
-    stored = encoded_state(run.condition.stored(), run.condition.rule)
-    rule = parsed_rule("boom", **OPTIONS, **FIXED, **options)
-    run.condition = condition(rule, msgspec.json.decode(stored, type=ConditionState))
+def take_over(run, **_options):
+    run.take_over()
 
 
 async def notifications(matches, *, handover=None, at_s=-1, **options):
@@ -88,11 +85,11 @@ async def test_a_late_record_that_lengthens_a_finished_burst_does_not_report_it_
     assert run.sent == sent
 
 
-@pytest.mark.parametrize("handover", [upgrade, roll_back, lambda run, **_: run.take_over()])
+@pytest.mark.parametrize("handover", [upgrade, take_over])
 @pytest.mark.parametrize("at_s", [16, pytest.param(23, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("case", CASES)
 @in_virtual_time
-async def test_a_handover_between_releases_adds_no_notification_and_loses_none(case, at_s, handover):
+async def test_an_upgrade_or_a_takeover_adds_no_notification_and_loses_none(case, at_s, handover):
     matches, lasting, expected = CASES[case]
 
     assert await notifications(matches, handover=handover, at_s=at_s, lasting=lasting) == expected

@@ -2,55 +2,51 @@
 
 from asyncio import sleep
 from contextlib import contextmanager
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from msgspec.structs import replace
 
-from common.alerts.migrations import rule_encoding
-from common.alerts.migrations.earlier_rules import as_replacement
-from common.alerts.migrations.rule_encoding import RULES
-from common.alerts.rules import RuleEntry, RuleKind
-from common.query.error_tracking import exception_dimensions, kind_details
+from common import ids
+from common.error_tracking.known_kinds import GroupForm
+from common.query.error_tracking import kind_details
+from facade.alerts import stored_rule_entries
+from nodes.alerts.conditions.state import digest
 from nodes.alerts.error_tracking.new_message_kinds import NewKinds
 from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch
-from nodes.alerts.migrations import kind_details as details_migration
-from nodes.query.evaluation import masked_message_patterns
-from nodes.query.evaluation.error_tracking import error_dimensions, message_kinds
 from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.exceptions import python
 from tests.support.nodes.new_kinds import HOUR_MS, restart
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.alerts.evaluation import parsed_rule
 
 KNOWN = [python("ValueError: no", "total"), "BankError: the till is shut", 'cannot search for "red shoes"']
-
-
-STORED = NewKinds.stored
-
-
-def stored_by_another_release(condition):
-    return replace(STORED(condition), release="0.10.0", regressions=None)
-
-
-def kinds_by_text(batch, mask, _spelling):
-    features, cause_forms, indices = error_dimensions.features(batch, mask, exception_dimensions.features_of)
-
-    def join(form, index):
-        return exception_dimensions.kind_text(form, cause_forms[index], features[index])
-
-    return masked_message_patterns.joined(masked_message_patterns.of_batch(batch, mask), indices, join)
+# The form under which a rule without `per_kind` knew the traceback of `KeyError: 'vat'`.
+TEXT_OF_VAT = "error request failed traceback (most recent call last): keyerror: 'vat'  keyerror: 'vat'\tKeyError\nvat"
 
 
 @contextmanager
-def previous_release(monkeypatch, flags):
-    """Rules are stored with these flags, and the evaluator tells messages apart by their text, without marks."""
-    with monkeypatch.context() as patch:
-        patch.setitem(rule_encoding._FLAGS_OF_NEW_RULES, RuleKind.NEW, flags)
-        patch.setattr(NewKinds, "stored", stored_by_another_release)
-        patch.setattr(RegressionWatch, "check", AsyncMock(return_value=[]))
-        patch.setattr(message_kinds, "of_batch", kinds_by_text)
+def earlier_release(monkeypatch, known_texts):
+    """The evaluator reads no marks, and stores other forms than today's. `known_texts` has the times of its forms."""
+    stored_today = NewKinds.stored
+
+    def stored(condition):
+        state = stored_today(condition)
+        groups = [replace(group, group=(f"the text of {group.group[-1]}",)) for group in state.groups if group.group]
+        groups += [group for group in state.groups if not group.group]
+        last_ms = {digest(GroupForm.of((text,))): time_ms for text, time_ms in known_texts.items()}
+        kinds = replace(state.kinds, last_ms=last_ms)
+        return replace(state, groups=groups, kinds=kinds, release="0.10.0", regressions=None)
+
+    with monkeypatch.context() as context:
+        context.setattr(NewKinds, "stored", stored)
+        context.setattr(RegressionWatch, "check", AsyncMock(return_value=[]))
         yield
+
+
+def define(world, *, knew_texts, **options):
+    with_rule = stored_rule_entries.with_rule
+    with patch.object(stored_rule_entries, "with_rule", lambda *args: replace(with_rule(*args), knew_texts=knew_texts)):
+        world.define("r", "*", new="1d", **options)
 
 
 def stop(world):
@@ -65,15 +61,15 @@ def reported_kinds(world):
     return [kind_details.split(kind)[0] for kind in kinds]
 
 
-@pytest.mark.parametrize("flags", [(), ("per_frame",), ("per_kind",)])
+@pytest.mark.parametrize("knew_texts", [True, False])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_judged_errors_stay_quiet_and_those_that_came_during_the_upgrade_are_reported(monkeypatch, flags):
+async def test_judged_errors_stay_quiet_and_those_that_came_during_the_upgrade_are_reported(monkeypatch, knew_texts):
     async with AlertWorld() as world:
         for text in KNOWN:
             world.post(text, time_ms=now_ms() - HOUR_MS)
-        with previous_release(monkeypatch, flags):
-            world.define("r", "*", new="1d")
+        with earlier_release(monkeypatch, {}):
+            define(world, knew_texts=knew_texts)
             await sleep(4)
             hosts = stop(world)
 
@@ -98,8 +94,8 @@ async def test_a_waiting_error_is_reported_but_no_erased_one_and_no_earlier_regr
     async with AlertWorld() as world:
         lost = world.post(python("KeyError: 'vat'", "tax"), time_ms=now_ms() - 2 * HOUR_MS)
         world.post("disk failed", service="shop", time_ms=now_ms() - HOUR_MS)
-        with previous_release(monkeypatch, ()):
-            world.define("r", "*", new="1d", cooldown="5m")
+        with earlier_release(monkeypatch, {TEXT_OF_VAT: ids.time_ms(lost)}):
+            define(world, knew_texts=True, cooldown="5m")
             await sleep(2)
             world.mark("disk failed", "shop", "resolved")
             await sleep(2)
@@ -119,41 +115,3 @@ async def test_a_waiting_error_is_reported_but_no_erased_one_and_no_earlier_regr
         await sleep(700)
 
         assert reported_kinds(world) == ["ValueError at cart.py:refund: no"]
-
-
-@pytest.mark.parametrize("flags", [(), ("per_frame",), ("per_kind", "skip_ignored")])
-def test_a_stored_rule_keeps_its_flags_for_the_previous_release(monkeypatch, flags):
-    rule = parsed_rule("x", new="1d")
-    with previous_release(monkeypatch, flags):
-        text = RULES.encode(RuleEntry(name="r", version="1", rule=rule))
-
-    [(entry, _)] = RULES.decode([text])
-
-    assert as_replacement(rule, entry) == entry.rule
-    assert RULES.encode(entry) == text
-    assert text != RULES.encode(replace(entry, rule=rule))
-
-
-@in_virtual_time
-async def test_known_errors_stay_quiet_when_another_release_classifies_them(monkeypatch):
-    """The requests of a rule may go to any logging node, and one of 0.10.0 reports kinds without their details."""
-    as_asked = details_migration.as_asked
-
-    def without_details(watch, result):
-        return as_asked(replace(watch, knows_details=False), result)
-
-    def crash(helper):
-        frames = "java.net.Socket.read(S.java:1)", f"a.Http.{helper}(Http.java:2)", "a.Pay.run(Pay.java:3)"
-        world.post("\n\tat ".join(["failed\nBankError: shut", *frames]))
-
-    async with AlertWorld() as world:
-        world.define("r", "failed", new="1d", cooldown="0s")
-        await sleep(2)
-        crash("get")
-        await sleep(8)
-        monkeypatch.setattr(details_migration, "as_asked", without_details)
-        crash("get")
-        crash("put")
-        await sleep(8)
-
-    assert reported_kinds(world) == ["BankError at Http.java:get", "BankError at Http.java:put"]
