@@ -41,11 +41,11 @@ demo: $(INSTALLED)
 
 # Tests run in several processes, because some wait while others compute.
 PROCESSES ?= 4
-# Unit tests wait little, and each process collects all tests, so a machine with up to two cores gets only three.
+# Unit tests wait little, and each process imports the whole product, so a machine with up to two cores gets only three.
 QUICK_PROCESSES ?= $(if $(filter 1 2,$(shell getconf _NPROCESSORS_ONLN)),3,4)
 PYTEST = $(BIN)/python -m pytest --quiet
 # By default pytest ends by deleting the temporary folders of earlier runs, which takes minutes after the long suite.
-QUICK = $(PYTEST) --numprocesses $(QUICK_PROCESSES) -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
+QUICK = $(PYTEST) -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
 # Without a number, --jobs starts all targets at once.
 SIDE_BY_SIDE := --no-print-directory --jobs
 
@@ -54,7 +54,7 @@ test: lint suite-quick
 
 # `make test` with the type checker in place of the walk, so without Java.
 check: static
-	$(QUICK) --deselect tests/cluster
+	@$(MAKE) --no-print-directory suite-quick QUICK_OPTIONS='--deselect tests/cluster'
 
 # Everything, as in CI.
 test-all:
@@ -71,7 +71,10 @@ idle-checks: $(TESTABLE)
 	@nice -n 19 $(MAKE) --no-print-directory --keep-going types javascript audit
 
 suite-quick: $(CHECKABLE)
-	$(QUICK)
+	@$(MAKE) $(SIDE_BY_SIDE) --keep-going $(addprefix quick-share-,$(shell seq $(QUICK_PROCESSES)))
+
+quick-share-%:
+	$(QUICK) --share=$*/$(QUICK_PROCESSES) $(QUICK_OPTIONS)
 
 suite-rest: $(TESTABLE)
 	$(PYTEST) tests --ignore tests/simulation -m 'slow and not alone' --numprocesses $(PROCESSES) --durations 30

@@ -19,7 +19,7 @@ from nodes.query import shortcut_hooks
 from scripts.launcher.prepare_java import prepare
 from tests.support.clusters import restore, running_cluster
 from tests.support.forking import templates
-from tests.support.selection import requirements
+from tests.support.selection import requirements, shares
 from tests.support.selection.cases import mark_unsampled_as_slow
 from tests.support.selection.groups import GroupScheduling, NetworkLock, engines_of, sort_key
 from tests.support.sqlite_speed import disable_memory_statistics
@@ -52,6 +52,10 @@ hypothesis.settings.register_profile(
     "steady", derandomize=True, deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
 )
 hypothesis.settings.load_profile("steady")
+
+
+def pytest_addoption(pluginmanager):
+    pluginmanager.register(shares)
 
 
 def pytest_configure(config):
