@@ -43,7 +43,7 @@ LIST_BYTES = 524_288
 REPLY_BYTES = 4_194_304  # limit on one frame to a client: PAGE_BYTES, one more message, 128 bytes for each message
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
-# Nothing sends or reads it. The previous release sends it, and a request with an unknown field would be refused.
+# This release neither sends nor reads it. The previous one sends it, and a request with an unknown field is refused.
 Wire = Annotated[int, Meta(ge=OLDEST_WIRE)] | UnsetType
 Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a request
 Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as in an id

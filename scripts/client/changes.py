@@ -96,7 +96,7 @@ def _change(listed: Mapping[str, Any]) -> Change:
     # These members need no conversion, and have the same names in the JSON and in `Change`.
     unchanged = "finding", "service", "host", "title", "summary", "messages", "usual", "important", "query"
     return Change(
-        occurrences=listed.get("occurrences", listed["messages"]),
+        occurrences=listed["occurrences"],
         began=datetime.fromisoformat(listed["began"]),
         since=datetime.fromisoformat(listed["from"]),
         until=datetime.fromisoformat(listed["to"]),

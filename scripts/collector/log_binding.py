@@ -23,8 +23,8 @@ MAX_SHELVED = 8
 def choose_positions(state: State, urls: Sequence[str], ask_id: Callable[[], str]) -> bool:
     """Make `state` hand over the values for the log at `urls`. Return True if there are none, as the log is new.
 
-    `ask_id` returns the cluster's id, or "" if the server does not tell it. It is called only for changed URLs, so a
-    collector can start during an outage. Raises StateError, and whatever `ask_id` raises.
+    `ask_id` returns the cluster's id. It is called only for changed URLs, so a collector can start during an outage.
+    Raises StateError, and whatever `ask_id` raises.
     """
     present = state.peek(LOG)
     if not present or _shares_url(present, urls):
@@ -36,7 +36,7 @@ def choose_positions(state: State, urls: Sequence[str], ask_id: Callable[[], str
     shelf: list[dict[str, Any]] = state.peek(SHELF) or []
     matches = [values for values in shelf if _is_same_log(cluster_id, values[LOG]["id"])]
     matches += [values for values in shelf if _shares_url(values[LOG], urls)]
-    if not matches and not (cluster_id and present["id"]):
+    if not matches and not present["id"]:
         return False  # It may be the same log, and duplicates cannot be taken back. LogBinding reports the doubt.
 
     leaving = state.load_rest()

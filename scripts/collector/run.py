@@ -116,7 +116,7 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
 
 
 def _wait_for_cluster_id(connection: Connection, general: Settings) -> str:
-    """Return the id of the cluster, or "" if its server does not tell it. Until then, no position can be trusted.
+    """Return the id of the cluster. Until it is known, no position can be trusted.
 
     It waits through an outage, with `once` for ONCE_S. SIGTERM ends the program. Raises Error.
     """
@@ -128,7 +128,7 @@ def _wait_for_cluster_id(connection: Connection, general: Settings) -> str:
         while True:
             try:
                 answer = _ask_each_facade(connection, general.query(), _empty_body())
-                if answer.get("cluster_id") == "":
+                if not answer.get("cluster_id"):
                     raise UnavailableError(f"{connection.url} does not know its cluster yet")  # noqa: TRY301
             except UnavailableError as error:
                 if general.once and time.monotonic() - began_s > ONCE_S:
@@ -137,17 +137,9 @@ def _wait_for_cluster_id(connection: Connection, general: Settings) -> str:
                 time.sleep(next(pauses))
             else:
                 reports.end_outage()
-                return str(answer.get("cluster_id") or _id_in_status(connection))
+                return str(answer["cluster_id"])
     finally:
         signal.signal(signal.SIGTERM, previous_handler)
-
-
-def _id_in_status(connection: Connection) -> str:
-    """Ask for the cluster's id at a server whose responses lack it. It is "" without the right to read."""
-    with suppress(Error):
-        status, _ = connection.answer("GET", "/v1/cluster", retry_s=0.0, timeout_s=STOP_S, is_patient=False)
-        return str(status.get("cluster_id", ""))
-    return ""
 
 
 def _raise_open_file_limit() -> None:
@@ -214,7 +206,6 @@ class _Loop:
         self._hosts = hosts
         self._on_cluster_id = on_cluster_id
         self._on_answer = on_answer
-        self._has_asked_status = False
         self._stop_deadline_s = math.inf  # A signal sets this to the time by which the loop must end.
 
         # Each item is a request for the thread to make, and the queue for its outcome. None ends the thread.
@@ -331,9 +322,6 @@ class _Loop:
 
     def _post(self, query: str, body: bytes) -> dict[str, Any]:
         answer = self._wait_for(partial(_ask_each_facade, self._connection, query, body))
-        if "cluster_id" not in answer and not self._has_asked_status:
-            self._has_asked_status = True
-            answer |= self._wait_for(lambda: {"cluster_id": _id_in_status(self._connection)})
         self._on_cluster_id(answer.get("cluster_id", ""))
         if self._on_answer:
             self._on_answer(query, answer)

@@ -1,1 +1,1 @@
-"""Opens the marks that earlier releases have stored."""
+"""Converts the marks that earlier releases have stored."""

@@ -189,20 +189,18 @@ def _overview(page: Json) -> dict[str, str | None]:
     marks = [message_kind_tables.mark_text(mark) for mark in page["marks"][:NAMED]]
     services = dict.fromkeys(source["service"] for source in page["sources"] if source["service"])
     times = f", from {_time(page['first'])} to {_time(page['last'])}" if page["messages"] else ""
-    occurrences = page.get("occurrences", page["messages"])
-    trend = page["trend"].get("occurrences", page["trend"]["counts"]) if page["trend"] else []
+    trend = page["trend"]["occurrences"] if page["trend"] else []
     facts: dict[str, str | None] = {
         "state": "; ".join([page["state"], *marks]),
-        "note": "; ".join(map(message_kind_tables.note_text, page.get("error_notes", [])[:NAMED])),
+        "note": "; ".join(map(message_kind_tables.note_text, page["error_notes"][:NAMED])),
         "services": _listed(list(services)),
-        "occurrences": f"{occurrences:,}{times}",
+        "occurrences": f"{page['occurrences']:,}{times}",
         "trend": message_kind_tables.bars(trend) if any(trend) else "",
         "users": "" if page["users"] is None else f"{page['users']:,}",
     }
     for name in ("releases", "environments", "hosts", "callers", "routes", "remote_hosts", "browsers"):
-        facts[name.replace("_", " ")] = _listed(
-            [f"{entry['value']} ({entry.get('occurrences', entry['messages']):,})" for entry in page.get(name, ())]
-        )
+        counted = [f"{entry['value']} ({entry['occurrences']:,})" for entry in page[name]]
+        facts[name.replace("_", " ")] = _listed(counted)
     facts["query"] = page["query"]
     return facts
 

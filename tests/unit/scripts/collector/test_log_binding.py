@@ -6,20 +6,19 @@ from types import SimpleNamespace
 
 import pytest
 
-from scripts.client import RefusedError, UnavailableError
+from scripts.client import UnavailableError
 from scripts.collector import position_backups, run
 from scripts.collector.options import Settings
 
 
 class Log:
-    """A cluster at some URLs. Unless it `tells_id`, only its status has the id, which needs the right to read."""
+    """A cluster at some URLs. Its id is "" while its servers do not know it yet."""
 
     facades = 1
     authorities = list
 
-    def __init__(self, cluster_id, *urls, tells_id=True, may_read=False):
+    def __init__(self, cluster_id, *urls):
         self.cluster_id, self.urls, self.url = cluster_id, list(urls), urls[0]
-        self._tells_id, self._may_read = tells_id, may_read
         self._text_by_key = {}
         self.outages = 0
         self.loses_responses = False
@@ -28,11 +27,7 @@ class Log:
     def lines(self):
         return "".join(self._text_by_key.values()).split()
 
-    def answer(self, _method, path, body=None, *_, **_options):
-        if path == "/v1/cluster":
-            if not self._may_read:
-                raise RefusedError(403, "the token may only write")
-            return {"cluster_id": self.cluster_id}, {}
+    def answer(self, _method, _path, body=None, *_, **_options):
         if self.outages:
             self.outages -= 1
             raise UnavailableError("down")
@@ -42,7 +37,7 @@ class Log:
         if self.loses_responses and any(texts):
             raise KillError
         answer = {"stored": 0, "chunks": [{"taken": len(text), "records": 1} for text in texts]}
-        return answer | ({"cluster_id": self.cluster_id} if self._tells_id else {}), {}
+        return answer | {"cluster_id": self.cluster_id}, {}
 
 
 class KillError(Exception):
@@ -89,9 +84,7 @@ def test_a_pending_request_stays_with_its_log(machine):
         (lambda: Log("a.moved", "http://moved"), ["two"], "moved or restored"),
         (lambda: Log("b", "http://trial"), ["two"], "another log than before"),
         (lambda: Log("b", "http://new", "http://trial"), ["two"], "another log than before"),
-        (lambda: Log("b", "http://real", tells_id=False, may_read=True), ["one", "two"], ""),
-        (lambda: Log("b", "http://real", tells_id=False), ["two"], "cannot tell"),
-        (lambda: Log("a", "http://trial", tells_id=False), ["two"], ""),
+        (lambda: Log("", "http://trial"), ["two"], ""),
     ],
 )
 def test_lines_are_sent_again_only_if_both_the_id_and_the_urls_differ(machine, capsys, second, lines, warning):
@@ -104,6 +97,12 @@ def test_lines_are_sent_again_only_if_both_the_id_and_the_urls_differ(machine, c
 
     assert lines == machine.collect(log)
     assert "warning" not in capsys.readouterr().err
+
+
+def test_positions_that_were_saved_without_an_id_are_kept_at_other_urls(machine, capsys):
+    machine.collect(Log("", "http://trial"), "one")
+    assert ["two"] == machine.collect(Log("b", "http://real"), "two")
+    assert "cannot tell" in capsys.readouterr().err
 
 
 def test_rewound_positions_adopt_the_restored_log(machine, capsys):
