@@ -1,7 +1,6 @@
 """Decodes the tree of a search in any encoding that a release has written, and returns today's parsed query.
 
-Alert rules store their search. The evaluator of 0.10.0 sends it to the nodes as it was stored, and the facades of that
-release still write the earlier encodings of stages.
+Alert rules store their search, so each earlier encoding must stay readable.
 """
 
 import functools
