@@ -9,11 +9,13 @@ PROSE |= {"server_errors_hint"}  # It repeats a part of `hint`.
 PROSE |= {"markdown"}  # It is an error's page as text, for a ticket or a chat.
 DATA = {"by", "fields"}
 PER_REQUEST = {"request_id", "took", "traceparent"}
+PER_REQUEST |= {"etag"}  # That of a mark includes its time.
 INCIDENTAL = {"events", "warnings"}  # lists whose items depend on the machine
 
 _MASKS = (
     (r"\bc1\.[\w.-]+", "<confirmation>"),
     (r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "<id>"),
+    (r"\b([0-9a-f]{16})-[0-9a-f]{8}\b", r"\1-<version>"),  # a change of a mark, for an undo
     # The cases send times of 2021. These and the epoch stay; any other comes from the clock.
     (r"(?!2021|1970)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", "<time>"),
     (r"(?!2021|1970)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d", "<seconds>"),
