@@ -4,6 +4,7 @@ Each error says what is wrong, and what would be right.
 """
 
 import contextlib
+import functools
 import math
 import re
 from collections.abc import Mapping
@@ -25,6 +26,8 @@ from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE, FilterSettings
 from common.topics import NAME as TOPIC_NAME
 
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
+
+_type_info = functools.cache(inspect.type_info)  # One command, such as `setup`, may check many configurations.
 
 
 def check(tables: Mapping[str, object]) -> Config:
@@ -67,7 +70,7 @@ def _checked_table(table: str, keys: object, table_type: type[Struct]) -> dict[s
     """Validate one table against its Struct type, and return its converted values. Raises ConfigError."""
     if not isinstance(keys, dict):
         raise ConfigError(f"{table} is {keys!r}: it must be a table, which begins with [{table}]")
-    known = {key.encode_name: key for key in fields(table_type)}
+    known = _keys_of(table_type)
 
     def checked_like(key: str, value: object, like: str) -> object:
         return checked_value(f"[{table}] {key}", value, known[like])
@@ -81,6 +84,12 @@ def _checked_table(table: str, keys: object, table_type: type[Struct]) -> dict[s
         if info.required and key not in checked:
             raise ConfigError(f"[{table}] has no {key}: it must be {allowed(inspect.type_info(info.type))}")
     return checked
+
+
+@functools.cache
+def _keys_of(table_type: type[Struct]) -> Mapping[str, FieldInfo]:
+    """Return the keys of a table by their names in TOML. msgspec evaluates all annotations anew for each call."""
+    return {key.encode_name: key for key in fields(table_type)}
 
 
 def _checked_named_tables(table: str, named: object) -> dict[str, object]:
@@ -110,7 +119,7 @@ def checked_value(name: str, value: object, key: FieldInfo) -> object:
     """
     # A type may be annotated with flags: `hidden` for a secret, `path`, and `verbatim` for a list that is not split at
     # commas.
-    annotated_type = inspect.type_info(key.type)
+    annotated_type = _type_info(key.type)
     plain_type = annotated_type
     flags: dict[Any, Any] = {}
     while isinstance(plain_type, inspect.Metadata):
