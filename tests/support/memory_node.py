@@ -34,7 +34,6 @@ from nodes.storage.db import checksums
 from nodes.storage.db.metadata_tables import add_incarnation
 from nodes.storage.maintenance.damage import sqlite_integrity_check
 from nodes.storage.value_types import Claim, Range, digest
-from tests.support.nodes.journals import claim_of_key
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
 
@@ -166,17 +165,19 @@ class MemoryNode:
         entries = []
         stored_as = []
         conflicts = []
-        claims = {}
+        keys = list(dict.fromkeys(entry.key for entry in request.messages if entry.key))
+        claims = await self.journal.find_keys(keys) if keys else {}
         for place, entry in enumerate(request.messages):
-            claim = (claims.get(entry.key) or await claim_of_key(self.journal, entry.key)) if entry.key else None
-            claims.setdefault(entry.key, claim or Claim(entry.id, digest(entry)))
+            claim = claims.get(entry.key)
+            if entry.key and not claim:
+                claims[entry.key] = Claim(entry.id, digest(entry))
             stored_as.append(claim.message_id if claim else entry.id)
             if claim and claim.digest != digest(entry):
                 conflicts.append(place)
             else:
                 entries.append(entry._replace(id=stored_as[-1]))
         vector = (VectorEntry(self.incarnation, await self.store(entries)),)
-        if not any(entry.key for entry in request.messages):
+        if not keys:
             stored_as = []
         return requests_and_replies.Appended(
             node=self.address, stored_as=tuple(stored_as), conflicts=tuple(conflicts), vector=vector
