@@ -1,7 +1,9 @@
 """An imitated machine on which `threefold setup` runs."""
 
+import os
 import time
 import tomllib
+from pathlib import Path
 from unittest.mock import MagicMock
 
 import pytest
@@ -48,8 +50,8 @@ class FakeMachine(Machine):
     def add(self, files):
         for name, text in files.items():
             self.write(name, text, 0o755)
-        for name in ["/", *self.glob("/**/")]:
-            self.path(name).chmod(0o755)
+        for folder, _, _ in os.walk(self.path("/")):
+            Path(folder).chmod(0o755)
 
     def files(self):
         return {name: self.read(name) for name in self.glob("/**/*") if name != LOCK}

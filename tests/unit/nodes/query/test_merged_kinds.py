@@ -117,10 +117,11 @@ def test_a_merge_replaces_a_damaged_index(place):
         name = reader.segment.name
         (part,) = reader.indexes
         add(log, ROWS)
-        assert rows_derived_by_a_merge(log) == 0
         readers = readers_of(log)
         merge = Merge([reader.segment for reader in readers])
-        (intact,) = write_surviving_rows.encode_merge(merge, readers, log.journal.engine.sizes, lambda: None)
+        with counting_derivations() as derived:
+            (intact,) = write_surviving_rows.encode_merge(merge, readers, log.journal.engine.sizes, lambda: None)
+        assert derived() == 0
 
         data = bytearray(segments.folder.files[name])
         if place == "the trailer":

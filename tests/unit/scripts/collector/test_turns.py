@@ -8,6 +8,7 @@ import lzma
 import os
 import zlib
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -257,13 +258,16 @@ def test_the_lines_of_a_renamed_container_get_its_new_name(files_of, tmp_path):
     assert "shop" == made.files.read(1_000).chunks[0]["fields"]["container_name"]
 
 
-@pytest.mark.parametrize(("suffix", "compress"), [("gz", gzip.compress), ("bz2", bz2.compress), ("xz", lzma.compress)])
+@pytest.mark.parametrize(
+    ("suffix", "compress"), [("gz", gzip.compress), ("bz2", bz2.compress), ("xz", partial(lzma.compress, preset=0))]
+)
 @pytest.mark.parametrize("size", [2**20, 2**20 + 5])
 def test_an_archive_is_decompressed_once_to_measure_it_and_once_to_send_it(
     files_of, monkeypatch, suffix, compress, size
 ):
     """The work does not depend on where the last power of two lies, at which the collector takes a sample."""
-    text = (b"".join(b"line %d\n" % number for number in range(997)) * 200)[:size]
+    text = b"".join(b"line %d%s\n" % (number, b"." * 200) for number in range(5_100))[:size]  # Runs compress quickly.
+    assert size == len(text)
     decompressed, blocks = OpenFile._decompressed, []
     monkeypatch.setattr(OpenFile, "_decompressed", lambda file: (blocks.append(b) or b for b in decompressed(file)))
     logs = files_of({f"a.{suffix}": compress(text)})

@@ -23,22 +23,39 @@ from tests.unit.scripts.screens import Screen
 ORDERS = 2_100  # more than two pages
 
 
-@pytest.fixture(scope="module")
-def url():
-    records = [
-        *(line for n in range(ORDERS) for line in lines("shop", f"order {n}", [n / 100], _PID="7")),
-        *requests("api", "POST /pay 502", range(40), level="info", _PID="8"),
-        *lines("mail", "relay refused", range(9), level="error"),
-        *lines("disk", "volume is full", [50], level="error"),
-        *lines("cron", "known nuisance", range(5), level="error"),
-    ]
+def orders(count):
+    return [line for n in range(count) for line in lines("shop", f"order {n}", [n / 100], _PID="7")]
+
+
+@contextlib.contextmanager
+def serving(records):
     system = MemorySystem()
     with serving_http(system.http().app, scheduler=system.scheduler) as server:
         address = f"http://{server.address}"
         urllib3.request(
             "POST", f"{address}/v1/ingest", body=ndjson(records), headers={"Content-Type": "application/x-ndjson"}
         )
+        yield address
+
+
+@pytest.fixture(scope="module")
+def url():
+    records = [
+        *orders(60),
+        *requests("api", "POST /pay 502", range(40), level="info", _PID="8"),
+        *lines("mail", "relay refused", range(9), level="error"),
+        *lines("disk", "volume is full", [50], level="error"),
+        *lines("cron", "known nuisance", range(5), level="error"),
+    ]
+    with serving(records) as address:
         assert threefold("--url", address, "marks", "ignore", "nuisance").returncode == 0
+        yield address
+
+
+@pytest.fixture(scope="module")
+def long_log():
+    """The URL of a log with ORDERS orders, and a line that a search for them must skip."""
+    with serving([*orders(ORDERS), *lines("mail", "relay refused", [1])]) as address:
         yield address
 
 
@@ -101,18 +118,18 @@ def test_bookkeeping_fields_are_listed_and_compared_only_on_request(url, is_full
 
 
 @pytest.mark.parametrize("command", ["read", "tail"])
-def test_a_pipe_gets_all_lines(url, command):
-    ended = threefold("--url", url, command, "order", "--since", moment(0), "-o", "json")
+def test_a_pipe_gets_all_lines(long_log, command):
+    ended = threefold("--url", long_log, command, "order", "--since", moment(0), "-o", "json")
 
     assert [message["msg"] for message in json.loads(ended.stdout)] == [f"order {n}" for n in range(ORDERS)]
     assert not ended.stderr
 
 
-def test_only_a_terminal_or_an_option_limits_the_lines(url, capsys):
-    assert len(on_screen(url, "read", "order").splitlines()) == 100
-    assert len(piped(url, "read", "order", "--limit", "1500")) == 1_500
-    assert len(piped(url, "tail", "order", "--since", moment(0), "-n", "3")) == 3
-    assert light_main(["--url", url, "read", "order"]) == 0
+def test_only_a_terminal_or_an_option_limits_the_lines(long_log, capsys):
+    assert len(on_screen(long_log, "read", "order").splitlines()) == 100
+    assert len(piped(long_log, "read", "order", "--limit", "1500")) == 1_500
+    assert len(piped(long_log, "tail", "order", "--since", moment(0), "-n", "3")) == 3
+    assert light_main(["--url", long_log, "read", "order"]) == 0
     assert len(capsys.readouterr().out.splitlines()) == ORDERS
 
 
@@ -125,8 +142,8 @@ def test_a_message_is_printed_before_the_next_is_fetched(form):
 
 
 @pytest.mark.parametrize("arguments", [("read", "-o", "json"), ("tail", "-f", "--since", moment(0))])
-def test_a_closed_pipe_ends_the_command_quietly(url, arguments):
-    command = [sys.executable, "-m", "scripts.cli", "--url", url, *arguments, "order"]
+def test_a_closed_pipe_ends_the_command_quietly(long_log, arguments):
+    command = [sys.executable, "-m", "scripts.cli", "--url", long_log, *arguments, "order"]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         try:
             assert b"order 0" in process.stdout.read(500)

@@ -122,16 +122,17 @@ def as_left_by_0_9_0(machine):
 # The plans
 
 
-@pytest.mark.parametrize("line", ["rotate", "setup --restart", "invite settings --allow-data-loss", "invite host"])
 @pytest.mark.parametrize(("file", "edit"), [(CONFIG, DROP), (VARIABLES, "THREEFOLD_STORAGE__DROP=canary\n")])
-def test_a_plan_names_a_pending_edit_and_its_loss(host, line, file, edit):
-    assert "edit" not in command(f"{line} --dry-run")
+def test_a_plan_names_a_pending_edit_and_its_loss(host, file, edit):
+    lines = ("rotate", "setup --restart", "invite settings --allow-data-loss", "invite host")
+    for line in lines:
+        assert "edit" not in command(f"{line} --dry-run"), line
     host.append(file, edit)
 
-    plan = command(f"{line} --dry-run")
-
-    assert '[storage] drop: [] -> ["canary"]' in plan
-    assert LOSS in plan
+    for line in lines:
+        plan = command(f"{line} --dry-run")
+        assert '[storage] drop: [] -> ["canary"]' in plan, line
+        assert LOSS in plan, line
 
 
 def test_the_first_invitation_names_a_pending_edit(site):
@@ -156,15 +157,14 @@ def test_plain_http_stays_local_when_the_file_is_deleted(host):
     assert f'[facade] address: "{LOOPBACK}" -> "127.0.0.1:{PORT}"' in command("setup --dry-run")
 
 
-@pytest.mark.parametrize("line", ["rotate", "setup --restart", "invite settings"])
-def test_a_plan_names_an_edit_of_the_address_or_the_unit(host, line):
+def test_a_plan_names_an_edit_of_the_address_or_the_unit(host):
     host.rewrite(CONFIG, edited(host.read(CONFIG), {("facade", "address"): "0.0.0.0:80"}))
     host.write(f"{UNITS}/{UNIT}.d/mine.conf", "[Service]\n")
 
-    plan = command(f"{line} --dry-run")
-
-    assert f'[facade] address: "{LOOPBACK}" -> "0.0.0.0:80"' in plan
-    assert "mine.conf was edited" in plan
+    for line in ("rotate", "setup --restart", "invite settings"):
+        plan = command(f"{line} --dry-run")
+        assert f'[facade] address: "{LOOPBACK}" -> "0.0.0.0:80"' in plan, line
+        assert "mine.conf was edited" in plan, line
 
 
 def test_a_plan_mentions_an_edit_that_serve_toml_cannot_show(host):

@@ -398,13 +398,13 @@ def test_other_codes_and_altered_settings_are_refused(hosts, monkeypatch):
     assert "do not match the code" in hosts.refusal(hosts.invite())
 
 
-@pytest.mark.parametrize("text", ["", "oops", "threefold1-", "threefold1-abc def", "threefold2-abc", "é"])
-def test_a_text_that_is_no_code_gets_the_advice_for_settings(hosts, text):
-    output = hosts.refusal(f"{text}\n")
+def test_a_text_that_is_no_code_gets_the_advice_for_settings(hosts):
+    for text in ("", "oops", "threefold1-", "threefold1-abc def", "threefold2-abc", "é"):
+        output = hosts.refusal(f"{text}\n")
 
-    assert "threefold invite settings" in output
-    assert "invite host" not in output
-    assert "--join" not in output
+        assert "threefold invite settings" in output, text
+        assert "invite host" not in output, text
+        assert "--join" not in output, text
 
 
 def test_a_list_of_several_lines_can_be_replaced():
