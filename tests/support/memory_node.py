@@ -96,8 +96,8 @@ class MemoryNode:
 
     async def handle(self, request):
         """Answer one request of a client; raises InvalidMessageError for any other request."""
-        vector = self.tables.vector
-        if any(vector.get(origin, 0) < upto for origin, upto in getattr(request, "session", ())):
+        session = getattr(request, "session", ())
+        if any(self.tables.vector.get(origin, 0) < upto for origin, upto in session):
             return Failure(code=Code.BEHIND, reason=f"{self.address} has less than this session has seen")
         match request:
             case Ping():

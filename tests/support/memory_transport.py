@@ -1,6 +1,7 @@
 """The in-memory twins of the transports, for tests and for the whole system in one process."""
 
 import asyncio
+import threading
 import time
 
 from common.errors import DisconnectedError, TimedOutError, UnreachableError
@@ -98,7 +99,7 @@ def run_isolated(work):
     """Run a coroutine to its end in a loop of its own, also while the loop of a facade runs in this thread."""
     running = asyncio._get_running_loop()
     asyncio._set_running_loop(None)
-    runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+    runner = asyncio.Runner(loop_factory=_LoopWithoutSockets)
     loop = runner.get_loop()
     try:
         # `asyncio.run` would start the loop twice more to shut it down, which costs as much as a small request.
@@ -108,6 +109,27 @@ def run_isolated(work):
             runner.close()  # cancels them
         loop.close()
         asyncio._set_running_loop(running)
+
+
+class _LoopWithoutSockets(asyncio.BaseEventLoop):
+    """Waits only for timers and threads. Opening the sockets of a usual loop costs more than a small request."""
+
+    def __init__(self):
+        super().__init__()
+        self._selector = self
+        self._woken = threading.Event()
+
+    def select(self, timeout_s):
+        if timeout_s != 0:
+            self._woken.wait(timeout_s)
+            self._woken.clear()
+        return []
+
+    def _write_to_self(self):
+        self._woken.set()
+
+    def _process_events(self, _events):
+        pass
 
 
 def _timed_out(address, timeout_s):

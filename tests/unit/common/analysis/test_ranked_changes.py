@@ -275,17 +275,27 @@ LOOKALIKES = [
 ]
 
 
-def importance(http):
-    """Whether each listed service has an important row."""
-    rows = [finding for row in ranked(http) for finding in (row, *row["also"])]
-    important = {row["service"] for row in rows if row["important"]}
-    return {row["service"]: row["service"] in important for row in rows}
+def importance(rows):
+    """Whether each listed service has an important finding."""
+    findings = [finding for row in rows for finding in (row, *row["also"])]
+    important = {finding["service"] for finding in findings if finding["important"]}
+    return {finding["service"]: finding["service"] in important for finding in findings}
 
 
-@pytest.mark.parametrize(("noise", "fault"), LOOKALIKES)
-def test_a_fault_is_not_taken_for_noise_with_similar_words(http, noise, fault):
-    store(http, WIKI, errors("noise", noise, 200, every=10), errors("fault", fault, 200, every=10))
-    assert importance(http) == {"noise": False, "fault": True}
+def importance_of_texts(http, texts, times, level="error"):
+    """Whether each text is important. Each gets a service of its own, and a report has at most 15 rows."""
+    store(http, WIKI, *(lines(NAMES[number], text, times, level=level) for number, text in enumerate(texts)))
+    by_service = importance(ranked(http))
+    assert len(by_service) == len(texts)
+    return {text: by_service[NAMES[number]] for number, text in enumerate(texts)}
+
+
+@pytest.mark.parametrize("start", range(0, len(LOOKALIKES), 7))
+def test_a_fault_is_not_taken_for_noise_with_similar_words(http, start):
+    expected = {}
+    for noise, fault in LOOKALIKES[start : start + 7]:
+        expected |= {noise: False, fault: True}
+    assert importance_of_texts(http, expected, BURST[:20]) == expected
 
 
 def cron(host, start, end):
@@ -351,7 +361,7 @@ CIRCUMSTANCES = {
 def test_circumstances_tell_noise_from_a_fault(http, case):
     noise, fault = CIRCUMSTANCES[case]
     store(http, WIKI, (line | {"service": "noise"} for line in noise), (line | {"service": "fault"} for line in fault))
-    assert importance(http) == {"noise": False, "fault": True}
+    assert importance(ranked(http)) == {"noise": False, "fault": True}
 
 
 FEW = BURST[:10]
@@ -372,15 +382,9 @@ POSTGRESQL_PREFIXES = (
 )
 
 
-def importance_of_texts(http, texts, level="error"):
-    store(http, WIKI, *(lines(NAMES[number], text, FEW, level=level) for number, text in enumerate(texts)))
-    by_service = importance(http)
-    return {text: by_service[NAMES[number]] for number, text in enumerate(texts)}
-
-
 def test_only_the_databases_own_line_is_routine(http):
     expected = dict.fromkeys(CLIENT_FAILURES, True) | {prefix + DUPLICATE: False for prefix in POSTGRESQL_PREFIXES}
-    assert importance_of_texts(http, expected) == expected
+    assert importance_of_texts(http, expected, FEW) == expected
 
 
 @pytest.mark.parametrize("level", ["warn", "error"])
@@ -392,7 +396,7 @@ def test_an_unfamiliar_php_warning_is_important(http, level):
         "mail(): SMTP server response: 550",
     )
     expected = {f"PHP Warning:  {text} in /srv/cart.php on line 4": True for text in failures} | {PHP_WARNING: False}
-    assert importance_of_texts(http, expected, level) == expected
+    assert importance_of_texts(http, expected, FEW, level) == expected
 
 
 def test_a_5xx_is_minor_only_where_it_has_long_turned_strangers_away(http):
@@ -412,7 +416,7 @@ def test_a_5xx_is_minor_only_where_it_has_long_turned_strangers_away(http):
         probes = requests(site, f"GET /.env {usual_status}", daily([60], EVERY_DAY))
         store(http, probes, requests(site, "GET /cart 200", [BEFORE, -60, 10]), requests(site, failed, times))
     store(http, requests("bot", "POST /cart 200", [BEFORE]))
-    assert importance(http) == {site: case[-1] for site, case in sites.items()}
+    assert importance(ranked(http)) == {site: case[-1] for site, case in sites.items()}
 
 
 def test_an_everyday_error_may_rise_with_the_traffic_as_far_as_it_has_before(http):
@@ -421,7 +425,7 @@ def test_an_everyday_error_may_rise_with_the_traffic_as_far_as_it_has_before(htt
     for site, earlier, visits in (("busy", busy_day, BURST), ("outage", busy_day, [60]), ("record", [], BURST)):
         failures = lines(site, "no cache driver", [*ordinary, *earlier, *BURST], level="error")
         store(http, failures, requests(site, "GET / 200", [*ordinary, *visits]))
-    assert importance(http) == {"busy": False, "outage": True, "record": True}
+    assert importance(ranked(http)) == {"busy": False, "outage": True, "record": True}
 
 
 @pytest.mark.parametrize("prefix", ["2025-06-02 08:00:00.000 CEST [7] shop@shop ", "< 2025-06-02 08:00:00 UTC >"])
@@ -435,8 +439,9 @@ def test_a_known_error_of_postgresql_is_not_important_for_a_new_statement_alone(
         store(http, steady(service), failures(service, known, "SELECT a / b FROM carts", [BEFORE]))
         store(http, failures(service, error, "UPDATE stock\n\tSET share = 1 / total", seconds))
 
-    assert importance(http) == {"usual": False, "flood": True, "other": True}
-    assert not [row["title"] for row in ranked(http) if "stock" in row["title"]]
+    rows = ranked(http)
+    assert importance(rows) == {"usual": False, "flood": True, "other": True}
+    assert not [row["title"] for row in rows if "stock" in row["title"]]
 
 
 def failed_statement(service, error, statement, seconds):
@@ -460,7 +465,7 @@ def test_an_earlier_error_of_postgresql_excuses_no_breakdown_and_no_other_syntax
     for service, error in cases.items():
         store(http, steady(service), failed_statement(service, error.format("a b"), STATEMENTS[0], [BEFORE]))
         store(http, failed_statement(service, error.format(","), STATEMENTS[1], [100]))
-    assert importance(http) == {"disk": True, "bug": True}
+    assert importance(ranked(http)) == {"disk": True, "bug": True}
 
 
 def test_a_usual_error_of_postgresql_may_have_more_new_statements_than_are_examined(http, monkeypatch):

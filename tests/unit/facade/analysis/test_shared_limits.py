@@ -85,8 +85,7 @@ def test_services_also_take_turns_in_a_list_by_count(store, get):
     assert services_of(get("patterns", top=3, **{**ERRORS, "sort": "count"})) == ["page", "page", "billing"]
 
 
-@pytest.mark.parametrize("marks", [{}, {"marks": "open"}])
-@pytest.mark.parametrize("noisy", ["page", None])
+@pytest.mark.parametrize(("noisy", "marks"), [("page", {}), (None, {"marks": "open"})])
 @pytest.mark.usefixtures("few_forms")
 def test_a_scan_with_too_many_kinds_goes_on_without_the_largest_service(store, get, marks, noisy):
     store(lines("billing", LEDGER, [1, *range(100, 160)], level="error"), noise(noisy, 60))

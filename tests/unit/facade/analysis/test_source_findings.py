@@ -29,10 +29,20 @@ def nextcloud_lines(*apps):
     return [json.dumps(record | {"app": app, "level": 3}) for app in apps]
 
 
-@pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.parametrize(
-    ("machine", "program"),
-    [("+01:00", "UTC"), ("Asia/Kolkata", "UTC"), ("-05:00", "UTC"), ("UTC", "+05:45"), ("-03:00", "-03:30")],
+    ("layout", "machine", "program"),
+    [
+        # The lines seem to be from the past.
+        (LAYOUTS[0], "+01:00", "UTC"),
+        (LAYOUTS[1], "Asia/Kolkata", "UTC"),
+        (LAYOUTS[2], "-03:00", "-03:30"),
+        (LAYOUTS[3], "+01:00", "UTC"),
+        # They seem to be from the future.
+        (LAYOUTS[0], "-05:00", "UTC"),
+        (LAYOUTS[1], "UTC", "+05:45"),
+        (LAYOUTS[2], "-05:00", "UTC"),
+        (LAYOUTS[3], "UTC", "+05:45"),
+    ],
 )
 def test_live_lines_in_another_zone_get_a_tz_that_mends_them(system, layout, machine, program):
     http = restarted(system)

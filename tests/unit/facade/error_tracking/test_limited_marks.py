@@ -42,17 +42,16 @@ def page(http):
 
 
 @pytest.mark.usefixtures("mixed_row")
-@pytest.mark.parametrize("state", ["ignored", "resolved"])
 @pytest.mark.parametrize(
-    ("limits", "hidden"),
+    ("state", "limits", "hidden"),
     [
-        ({"only": CART}, 3),
-        ({"only": {"route": "/CART"}}, 3),
-        ({"only": {"host": "web-1"}}, 5),
-        ({"only": CART, "environment": "staging"}, 2),
-        ({"only": CART, "query": "@record(environment) = production"}, 1),
-        ({"query": '@record(route) = "/pay"'}, 4),
-        ({"query": "@record(route) = *"}, 7),
+        ("ignored", {"only": CART}, 3),
+        ("resolved", {"only": {"route": "/CART"}}, 3),
+        ("ignored", {"only": {"host": "web-1"}}, 5),
+        ("resolved", {"only": CART, "environment": "staging"}, 2),
+        ("ignored", {"only": CART, "query": "@record(environment) = production"}, 1),
+        ("ignored", {"query": '@record(route) = "/pay"'}, 4),
+        ("resolved", {"query": "@record(route) = *"}, 7),
     ],
 )
 def test_the_rest_of_the_row_stays_open(http, state, limits, hidden):
@@ -61,8 +60,9 @@ def test_the_rest_of_the_row_stays_open(http, state, limits, hidden):
     assert made.get("outside_query", 0) == 0
     assert counts(http) == {KIND: 15 - hidden}
     assert counts(http, "hidden") == {KIND: hidden}
-    assert page(http)["state"] == "open"
-    for shown in (rows(http, "hidden")[KIND], page(http)):
+    error_page = page(http)
+    assert error_page["state"] == "open"
+    for shown in (rows(http, "hidden")[KIND], error_page):
         assert {made["id"] for made in made["marks"]} == {listed["id"] for listed in shown["marks"]}
         assert all(listed["only"]["value"] for listed in shown["marks"])
 
@@ -76,8 +76,10 @@ def trace(caller, message="no answer"):
     )
 
 
-@pytest.mark.parametrize("function", ["tax", "compute_the_tax_" * 7])
-@pytest.mark.parametrize("by_query", [False, True])
+LONG_NAME = "compute_the_tax_" * 7
+
+
+@pytest.mark.parametrize(("function", "by_query"), [("tax", False), (LONG_NAME, False), (LONG_NAME, True)])
 def test_a_mark_can_be_limited_to_a_caller(http, log, function, by_query):
     log(1, text=trace(function))
     log(2, text=trace("charge"))

@@ -135,8 +135,9 @@ def test_a_copy_without_the_frame_of_its_event_is_known_by_its_end(shop, event, 
     shop.send(-60, **event)
     shop.log(-59, line)
 
-    assert [row["messages"] for row in shop.rows()] == counts
-    assert [shop.found(row["query"]) for row in shop.rows()] == counts
+    rows = shop.rows()
+    assert [row["messages"] for row in rows] == counts
+    assert [shop.found(row["query"]) for row in rows] == counts
 
 
 @pytest.mark.parametrize("suffix", [" trace_id=b647465ff9024f88ab3026cdf8a43b5f", " request_id=4711 span.id=7"])

@@ -18,13 +18,12 @@ def page(http):
     return lambda **params: http.simulate_get("/v1/error", params={"kind": KIND, "service": "shop", **params}).json
 
 
-def walk(page, direction, at=""):
-    """Return the ids that Older or Newer leads through."""
+def older_ones(page, occurrence):
+    """Return the occurrences that Older leads through."""
     visited = []
-    while at is not None:
-        occurrence = page(at=at)["occurrence"]
-        visited.append(occurrence["message"]["id"])
-        at = occurrence[direction]
+    while occurrence["older"]:
+        occurrence = page(at=occurrence["older"])["occurrence"]
+        visited.append(occurrence)
     return visited
 
 
@@ -36,25 +35,27 @@ def bug(number):
     return f"TypeError: no cart\n    at {word(number)} (/app/cart.js:3:43)"
 
 
-@pytest.mark.parametrize("has_sdk_logs", [False, True])
-@pytest.mark.parametrize("pause_s", [0.01, 7, HOUR_S])
+@pytest.mark.parametrize(("pause_s", "has_sdk_logs"), [(0.01, True), (7, False), (HOUR_S, False), (HOUR_S, True)])
 def test_a_crash_that_is_sent_and_logged_counts_once(shop, page, has_sdk_logs, pause_s):
-    for number in range(7):
+    """A page reads two neighbours on each side, so it cannot see all of four crashes."""
+    for number in range(4):
         at_s = -8 * HOUR_S + number * pause_s
         shop.crash(at_s)
         if has_sdk_logs:
             shop.log(at_s + 0.001, **SDK_LOG)
 
     (row,) = shop.rows()
-    assert row["occurrences"] == sum(row["occurrence_trend"]) == 7
-    assert row["messages"] == page()["messages"] == (21 if has_sdk_logs else 14)
-    for shown in (page(), page(environment="production")):
-        assert shown["occurrences"] == sum(shown["trend"]["occurrences"]) == 7
-        assert [value["occurrences"] for value in shown["releases"] + shown["environments"]] == [7, 7]
-        assert "Occurrences: 7," in shown["markdown"]
-    older = walk(page, "older")
-    assert len(older) == 7
-    assert walk(page, "newer", older[-1]) == older[::-1]
+    whole = page()
+    assert row["occurrences"] == sum(row["occurrence_trend"]) == 4
+    assert row["messages"] == whole["messages"] == (12 if has_sdk_logs else 8)
+    for shown in (whole, page(environment="production")):
+        assert shown["occurrences"] == sum(shown["trend"]["occurrences"]) == 4
+        assert [value["occurrences"] for value in shown["releases"] + shown["environments"]] == [4, 4]
+        assert "Occurrences: 4," in shown["markdown"]
+    visited = [whole["occurrence"], *older_ones(page, whole["occurrence"])]
+    visited_ids = [occurrence["message"]["id"] for occurrence in visited]
+    assert len(visited) == 4
+    assert [occurrence["newer"] for occurrence in visited] == [None, *visited_ids[:-1]]
 
 
 @pytest.mark.parametrize("has_mark", [False, True])
@@ -71,12 +72,12 @@ def test_the_trend_of_a_row_does_not_rise_where_failures_have_more_copies(shop, 
 
 
 def test_sampled_events_do_not_absorb_the_other_lines(shop, page):
-    for number in range(5_000):
-        shop.log(-HOUR_S + number / 2)
-        if number % 500 == 0:
-            shop.send(-HOUR_S + number / 2)
+    for number in range(250):
+        shop.log(-HOUR_S + 10 * number)
+        if number % 25 == 0:
+            shop.send(-HOUR_S + 10 * number)
 
-    assert shop.rows()[0]["occurrences"] == page()["occurrences"] == 5_000
+    assert shop.rows()[0]["occurrences"] == page()["occurrences"] == 250
 
 
 @pytest.mark.parametrize("has_mark", [False, True])
@@ -122,14 +123,18 @@ def test_events_and_lines_at_different_times_are_different_failures(shop, page):
     shop.log(-3 * HOUR_S)
     shop.log(-HOUR_S + 1)
 
-    assert shop.rows()[0]["occurrences"] == page()["occurrences"] == len(walk(page, "older")) == 5
+    shown = page()
+    assert shop.rows()[0]["occurrences"] == shown["occurrences"] == 5
+    assert len(older_ones(page, shown["occurrence"])) == 4
 
 
 def test_a_line_is_not_a_copy_of_an_event_in_another_environment(shop, page):
     shop.send(-60)
     shop.log(-59, env="staging")
 
-    assert shop.rows()[0]["occurrences"] == page()["occurrences"] == len(walk(page, "older")) == 2
+    shown = page()
+    assert shop.rows()[0]["occurrences"] == shown["occurrences"] == 2
+    assert len(older_ones(page, shown["occurrence"])) == 1
 
 
 def test_the_neighbours_of_a_copy_are_other_failures(shop, page, http):

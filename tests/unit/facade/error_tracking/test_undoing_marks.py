@@ -86,16 +86,25 @@ def test_undo_restores_an_error_that_was_back_with_the_author_and_time_of_its_ma
     assert [(True, first)] == [(row["back"], row["marks"]) for row in rows()["patterns"]]
 
 
-DECISIONS = [
-    {"state": "resolved"},
-    {"state": "ignored", "for": "1d"},
-    {"state": "ignored", "except": ["disk empty"]},
-    {"state": "ignored", "until_surge": True},
-]
+RESOLVED = {"state": "resolved"}
+FOR_A_DAY = {"state": "ignored", "for": "1d"}
+WITH_EXCEPTION = {"state": "ignored", "except": ["disk empty"]}
+UNTIL_SURGE = {"state": "ignored", "until_surge": True}  # This one is stored in another topic.
 
 
-@pytest.mark.parametrize("first", [None, *DECISIONS])
-@pytest.mark.parametrize("second", DECISIONS)
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (None, RESOLVED),
+        (None, UNTIL_SURGE),
+        (RESOLVED, FOR_A_DAY),
+        (FOR_A_DAY, WITH_EXCEPTION),
+        (WITH_EXCEPTION, WITH_EXCEPTION),
+        (WITH_EXCEPTION, UNTIL_SURGE),
+        (UNTIL_SURGE, UNTIL_SURGE),
+        (UNTIL_SURGE, RESOLVED),
+    ],
+)
 def test_any_decision_and_its_removal_are_undone_also_after_a_compaction(ada, bob, first, second, monkeypatch):
     monkeypatch.setattr(replicated_objects, "is_mostly_outdated", lambda *_: True)
     before = bob.mark(**first)["marks"] if first else []

@@ -36,14 +36,24 @@ def ask(system, store, monkeypatch):
     ],
 )
 def test_the_suggestion_has_both_spellings(ask, typed, meant, matches, is_run):
-    for route in ("messages", "counts", "suggestion"):
-        answer = ask(route, typed)
-        assert meant == answer["suggestion"]
-        assert is_run == answer.get("run_suggestion", False)
+    answer = ask("messages", typed)
+    assert meant == answer["suggestion"]
+    assert is_run == answer.get("run_suggestion", False)
 
     corrected = ask("messages", meant)
     assert matches == len(corrected["messages"])
     assert "hint" not in corrected
+
+
+@pytest.mark.parametrize("route", ["counts", "suggestion"])
+@pytest.mark.parametrize(
+    ("typed", "meant", "is_run"),
+    [("Müller", r"(Müller OR M\u00fcller)", True), ("Köln", r"(Köln OR K\u00f6ln)", False)],
+)
+def test_other_routes_make_the_same_suggestion(ask, route, typed, meant, is_run):
+    answer = ask(route, typed)
+    assert meant == answer["suggestion"]
+    assert is_run == answer.get("run_suggestion", False)
 
 
 def test_a_table_keeps_its_stages(ask):

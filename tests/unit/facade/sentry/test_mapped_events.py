@@ -143,17 +143,16 @@ def test_a_bug_has_one_kind_in_all_builds_and_browsers(shop):
     assert "Error at cart.ts:total: declined" == kind_of(in_firefox)
 
 
-@pytest.mark.parametrize("innermost", [IGNORED, CONSTRUCTOR, GENERATED])
-@pytest.mark.parametrize("caller", ["sentryWrapped", "pay/<"])
-def test_the_kind_skips_what_is_not_the_application_whoever_has_called_it(shop, innermost, caller):
+def test_the_kind_skips_what_is_not_the_application_whoever_has_called_it(shop):
     """Such a caller makes the nodes choose the frame again. The SDK wraps every click and every timer."""
-    frames = [{"filename": "/vendor.js", "function": caller, "lineno": 1, "colno": 1}]
-    frames += [{"filename": "/a.js", "function": "mj", "lineno": 1, "colno": column} for column in (TOTAL, innermost)]
-
-    message = shop.send(frames, {"/a.js": shop.upload()})
-
-    assert "TypeError at cart.ts:total: net" == kind_of(message)
-    assert 3 == len(frames_of(shop.page(message)))
+    debug_ids = {"/a.js": shop.upload()}
+    for innermost in (IGNORED, CONSTRUCTOR, GENERATED):
+        own = [{"filename": "/a.js", "function": "mj", "lineno": 1, "colno": column} for column in (TOTAL, innermost)]
+        for caller in ("sentryWrapped", "pay/<"):
+            outermost = {"filename": "/vendor.js", "function": caller, "lineno": 1, "colno": 1}
+            message = shop.send([outermost, *own], debug_ids)
+            assert "TypeError at cart.ts:total: net" == kind_of(message), (innermost, caller)
+        assert 3 == len(frames_of(shop.page(message))), innermost
 
 
 def test_without_its_map_an_event_keeps_its_kind_and_its_page_names_the_map(shop):
@@ -175,10 +174,11 @@ def test_the_page_of_a_minified_error_without_debug_ids_warns(shop, function, co
     assert notes == len([note for note in page["notes"] if "may mix several bugs" in note])
 
 
-@pytest.mark.parametrize("source", ["/./src/cart.ts?1f", "@acme/shop/./src/cart.ts", "..\\..\\src\\cart.ts"])
-def test_a_path_loses_what_the_bundler_has_added(shop, source):
-    message = shop.fail(shop.upload(SOURCE_MAP | {"sources": [source, *SOURCE_MAP["sources"][1:]]}))
-    assert "(src/cart.ts:3:3)" in message["fields"]["exception.stacktrace"]
+def test_a_path_loses_what_the_bundler_has_added(shop):
+    sources = ["/./src/cart.ts?1f", "@acme/shop/./src/pay.ts", "..\\..\\src\\tax.ts"]
+    message = shop.fail(shop.upload(SOURCE_MAP | {"sources": sources, "ignoreList": []}), TOTAL, REACT, IGNORED)
+    for place in ("(src/cart.ts:3:3)", "(src/pay.ts:1:1)", "(src/tax.ts:1:1)"):
+        assert place in message["fields"]["exception.stacktrace"]
 
 
 def test_a_map_applies_only_to_its_own_service(shop):
