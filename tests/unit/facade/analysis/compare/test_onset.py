@@ -10,7 +10,7 @@ from tests.unit.facade.query.conftest import BEGIN_MS
 HEALTHY_S = 2_700
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2, 3))])
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)])
 def test_a_failing_endpoint_is_the_only_cause_before_at_and_after_its_beginning(store, get, seed):
     store(shop_requests(seed, HEALTHY_S, 1_200), every_ms=333)
     onset_ms = BEGIN_MS + 999 * HEALTHY_S

@@ -72,9 +72,10 @@ def test_the_records_do_not_depend_on_where_the_chunks_end(system, service):
     doors = Doors(system)
     fields = {"collector.service": service}
     for name, (_, lines) in ERRORS.items():
-        texts = ["\n".join(lines)] * 12
-        data = "\n".join(texts).encode()
-        for step in (97, len(data) // 3 + 97, len(data) // 2 + 150):
+        text = "\n".join(lines)
+        for copies, step in ((4, 97), (12, 4 * len(text) + 100), (12, 6 * len(text) + 155)):
+            texts = [text] * copies
+            data = "\n".join(texts).encode()
             start = 0
             for stop in range(step, len(data), step):
                 body = collect_body(data[start:stop], end="open", fields=fields)

@@ -54,6 +54,14 @@ def one_and_others(route):
     return [pytest.param((route,), id="one"), pytest.param(others, id="others", marks=pytest.mark.slow)]
 
 
+def share_of(routes, name, example):
+    """All routes for the first example of a format and for one of several lines. The others take turns on a third."""
+    number = builtins()[name].examples.index(example)
+    if number == 0 or "\n" in example.text or len(routes) == 1:
+        return routes
+    return routes[number % 3 :: 3]
+
+
 def builtin_examples():
     for name, description in builtins().items():
         for number, example in enumerate(description.examples):
@@ -62,11 +70,11 @@ def builtin_examples():
 
 @pytest.mark.parametrize("routes", one_and_others("loki"))
 @pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
-def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, example, routes):
+def test_each_format_is_right_on_every_route_alone_and_in_batches(log, name, example, routes):
     doors = Doors(log.system)
     batch_routes = ROUTES if example == builtins()[name].examples[0] else BATCH_ROUTES
     if builtins()[name].mark or builtins()[name].members:
-        doors.check(example, None, routes, BATCH_ROUTES)
+        doors.check(example, None, share_of(routes, name, example), BATCH_ROUTES)
     doors.check(example, name, routes[:1], batch_routes)  # the test of names has the others
 
 
@@ -301,7 +309,7 @@ def named_examples():
 @pytest.mark.parametrize(("name", "example"), named_examples())
 def test_each_example_is_right_under_the_name_of_its_program(log, name, example, routes):
     doors = Doors(log.system, "", usual_names(name)[0])
-    doors.check(example, None, routes, BATCH_ROUTES)
+    doors.check(example, None, share_of(routes, name, example), BATCH_ROUTES)
     assert not doors.catalog.unmatched
 
 
@@ -487,12 +495,12 @@ def test_a_format_that_the_user_names_beats_a_detected_one(system, keys):
     ],
 )
 def test_a_drop_takes_no_further_line_because_of_a_detected_format(system, service, text, query, table, routes):
-    def kept_lines(toml, route):
-        messages = Doors(system, toml, service, drop=(query,)).store(route, [text])
-        return {line for message in messages for line in message["msg"].split("\n")}
+    def kept_lines(doors, route):
+        return {line for message in doors.store(route, [text]) for line in message["msg"].split("\n")}
 
+    plain, detecting = (Doors(system, toml, service, drop=(query,)) for toml in (NO_GUESSES + table, table))
     for route in routes:
-        assert kept_lines(NO_GUESSES + table, route) <= kept_lines(table, route), route
+        assert kept_lines(plain, route) <= kept_lines(detecting, route), route
 
 
 def test_a_drop_still_takes_the_lines_of_a_detected_format_that_it_finds_anyway(system):

@@ -419,15 +419,13 @@ REPEATED = [
 def test_the_time_is_linear_in_the_length_of_a_line(piece):
     def seconds(length):
         text = "password=a1 " + piece * (length // len(piece))
-        times = []
-        for _ in range(3):
-            started = time.process_time()
-            masked_text(text)
-            times.append(time.process_time() - started)
-        return min(times)
+        started = time.process_time()
+        masked_text(text)
+        return time.process_time() - started
 
     # Sixteen times the length would take 256 times as long if the time were quadratic.
-    assert seconds(65_536) < 64 * seconds(4_096) + 0.02
+    limit_s = 64 * min(seconds(4_096) for _ in range(3)) + 0.02
+    assert any(seconds(65_536) < limit_s for _ in range(3))
 
 
 @pytest.mark.parametrize("password", ["123456s", "19840512s", "19840512ms"])

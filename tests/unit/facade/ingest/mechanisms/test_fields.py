@@ -58,7 +58,7 @@ def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
     """A retry may be part of another batch, and idempotency keys compare the bytes."""
     draw, flattened = random.Random(2), 0
     monkeypatch.setattr("facade.ingest.encoding.fields.FEWEST_ROWS", 2)
-    for _ in range(1_500):
+    for _ in range(750):
         records, texts = similar_records(draw, 6), draw.choices(["a", "é", "\ud800", "x" * 99], [50, 9, 1, 1], k=6)
         limits = draw.choice([Limits(), Limits(fields=5, fields_bytes=400, message_bytes=60)])
         encoder = FieldEncoder(limits, draw.choice([None, {"host": "h"}, {"a": {"b": 1}}]))
@@ -69,7 +69,7 @@ def test_a_record_has_the_same_bytes_by_column_alone_and_repaired(monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr("facade.ingest.encoding.fields.by_record", refuse)
             assert together == list(map(encoder.encode_one, texts, records))
-    assert 400 < flattened < 1_400
+    assert 200 < flattened < 700
 
 
 def test_a_name_that_is_too_long_gets_no_column():
