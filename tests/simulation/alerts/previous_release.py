@@ -6,8 +6,12 @@ from collections import defaultdict
 from contextlib import contextmanager
 from unittest.mock import patch
 
+import msgspec
+
 from common.query.values import masking_for_patterns
-from nodes.alerts.conditions import base
+from nodes.alerts.conditions import base, time_range_sets
+from nodes.alerts.conditions.state import ConditionState
+from tests.simulation.alerts.rules import WINDOW_MS
 
 # The members that 0.4.0 stores. The state of a group is an array.
 GROUP_MEMBERS = 20
@@ -60,6 +64,8 @@ def downgraded(backup, rules):
 def _commit(commit, rules):
     for stored in commit["progress"]:
         if stored["name"] in rules:
+            if "sliding" in stored["state"]:
+                stored["state"] = _in_fixed_windows(stored["state"])
             _keep(stored, PROGRESS)
             _keep(stored["state"], STATE)
             _keep(stored["state"].get("windows", {}), {"stale"})
@@ -70,6 +76,28 @@ def _commit(commit, rules):
             _keep(delivery, DELIVERY)
             _keep(delivery["notification"], NOTIFICATION)
     return commit
+
+
+def _in_fixed_windows(document):
+    """The state of a threshold without `for`, rounded to the whole windows that 0.4.0 evaluates."""
+    state = msgspec.convert(document, ConditionState)
+    for group in state.groups:
+        group.bursts, group.unfinished = _whole_windows(group.bursts), _whole_windows(group.unfinished)
+        group.since_ms = group.unfinished[-1][1] if group.unfinished else _window_start(group.since_ms)
+    if state.checked_ms:
+        state.checked_ms = _window_start(state.checked_ms)
+        open_window = state.checked_ms, state.checked_ms + WINDOW_MS
+        state.windows.stale = time_range_sets.joined([*state.windows.stale, open_window])
+    return json.loads(msgspec.json.encode(state))
+
+
+def _whole_windows(bursts):
+    rounded = [(_window_start(from_ms), _window_start(to_ms)) for from_ms, to_ms in bursts]
+    return time_range_sets.joined([(from_ms, max(to_ms, from_ms + WINDOW_MS)) for from_ms, to_ms in rounded])
+
+
+def _window_start(time_ms):
+    return time_ms - time_ms % WINDOW_MS
 
 
 def _keep(document, members):
