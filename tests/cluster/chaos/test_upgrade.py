@@ -199,7 +199,7 @@ def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
         errors = answer(facade, "/v1/patterns", hour | {"by": "kind", "q": "@level>=error"})["patterns"]
         patterns = answer(facade, "/v1/patterns", hour | {"by": "kind"})["patterns"]
         changes = answer(facade, "/v1/changes", hour | {"ranked": "true"})["changes"]
-        page = facade.get("/v1/error", kind=errors[0]["kind"], service="shop")
+        page = facade.get("/v1/error", kind=errors[0]["pattern"], service="shop")
         assert "ignored" == page["state"]
         assert warnings == facade.warnings()
         assert UPGRADE_ADVICE not in warnings
@@ -212,7 +212,7 @@ def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
         shipper, new = Shipper(old), through(old, address)
         ship_incident(shipper, start_s)
         for row in answer(old, "/v1/patterns", hour | {"by": "kind", "q": "@level>=error"})["patterns"]:
-            mark = {"kind": row["kind"], "service": "shop", "state": "ignored"}
+            mark = {"kind": row["pattern"], "service": "shop", "state": "ignored"}
             assert 200 == old.request("POST", "/v1/marks?topic=default", mark)[0]
         errors, patterns, changes, _ = expected = views(old)
         assert 2 == len(errors)
