@@ -7,7 +7,7 @@ busy, so that alerts do not slow down the writers.
 import asyncio
 import math
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -372,8 +372,13 @@ def _request(rule: Rule, span: Span, plan: Plan) -> Tabulate:
 
 
 def _counting(rule: Rule, above: int) -> Sequence[Stage]:
-    _, *selection = parse_table(f"| stats count() as n | where n>{above} | sort n desc").plan.stages
-    return [_count_by(rule.by), *selection]
+    return [_count_by(rule.by), *_largest_above(above)]
+
+
+@lru_cache(maxsize=256)  # A threshold needs them for each window.
+def _largest_above(above: int) -> tuple[Stage, ...]:
+    """The stages that keep the groups whose count `n` exceeds a number, from the largest on."""
+    return parse_table(f"| stats count() as n | where n>{above} | sort n desc").plan.stages[1:]
 
 
 def _count_by(by: Sequence[str]) -> Stats:
