@@ -71,12 +71,12 @@ class ModelLog:
 
     def restore(self, records, origin):
         """Start a new journal with these records, as a new origin."""
-        self.origin, self._committed = origin, {}
+        self.origin, self._committed, self._answers = origin, {}, {}
         self.records = {origin: []} | {earlier: [*stored] for earlier, stored in records.items()}
         with without_damage_checks():
             self._journal = MemoryJournal(MemoryTables(), lambda: origin)
         self._journal.scan_s = math.inf  # so that the load of the machine changes no answer
-        self._tables = TablePager(self.host, lambda request: Scanner(self.journal).table(request), math.inf)
+        self._tables = TablePager(self.host, self._table, math.inf)
 
     @property
     def vector(self):
@@ -92,7 +92,7 @@ class ModelLog:
         ]
         if ranges:
             completed(self._journal.commit(ranges, None))
-            self._committed = self.vector
+            self._committed, self._answers = self.vector, {}
         return self._journal
 
     def append(self, records):
@@ -137,7 +137,7 @@ class ModelLog:
             case Tail():
                 reply = await self._tail(request)
             case ReadSince():
-                page = await Scanner(self.journal).since(request, self.vector, [*self.vector])
+                page = await self._since(request)
                 reply = Arrived(**page._asdict(), node="")
             case Read() if not request.needs_scan:
                 options = {name: getattr(request, name) for name in ("before", "newest_first", "topics")}
@@ -152,6 +152,21 @@ class ModelLog:
             case _:
                 reply = await Scanner(self.journal).scan(request)
         return reply
+
+    async def _since(self, request):
+        return await self._remembered(
+            replace(request, ticket=0), lambda scanner: scanner.since(request, self.vector, [*self.vector])
+        )
+
+    async def _table(self, request):
+        return await self._remembered(replace(request, ticket=0, job=0), lambda scanner: scanner.table(request))
+
+    async def _remembered(self, question, scan):
+        """Scan once for each question until the journal changes, because an evaluator repeats many of them."""
+        scanner, answers = Scanner(self.journal), self._answers
+        if question not in answers:
+            answers[question] = await scan(scanner)
+        return answers[question]
 
     async def _tail(self, request):
         if (request.journal, request.after) == (self.journal.name, self.journal.last_arrival()):

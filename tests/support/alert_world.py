@@ -1,4 +1,7 @@
-"""Three hosts with real alert services and model logging nodes, on virtual time. Requests go through the codec."""
+"""Three hosts with real alert services and model logging nodes, on virtual time.
+
+All requests but the polls go through the codec.
+"""
 
 import asyncio
 import itertools
@@ -22,10 +25,12 @@ from common.errors import DeliveryError, TimedOutError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import (
     Append,
+    Lookup,
     LookupResult,
     Ping,
     State,
     Status,
+    Tail,
 )
 from common.query.protocol.search import encoded_search
 from common.query.syntax.parser import parse
@@ -143,6 +148,8 @@ class _HostTransport(AsyncMemoryTransport):
             await asyncio.sleep(timeout_s)
             raise TimedOutError(address, "no reply")
         world.requests[type(request)] += 1
+        if isinstance(request, Lookup | Tail):  # Most requests are these polls, which only the models answer.
+            return await self._handlers[address](request)
         reply = await super().call(address, request, timeout_s=timeout_s)
         self.called.clear()
         if isinstance(request, Append) and world.lost_replies:
@@ -243,7 +250,7 @@ class AlertWorld:
 
     def reaches(self, host, other):
         """True if both hosts run on one side."""
-        return {host, other} <= self._running.keys() and (host in self.apart) == (other in self.apart)
+        return host in self._running and other in self._running and (host in self.apart) == (other in self.apart)
 
     def replicate(self):
         """Copy records between the hosts that reach each other."""

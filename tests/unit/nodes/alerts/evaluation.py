@@ -8,6 +8,7 @@ from common.alerts.evaluator_protocol import Match, Matched
 from common.client.discovery import Discovery
 from common.client.log_client import LogClient
 from common.protocol.log_message import Message
+from common.protocol.read_position import Position
 from common.protocol.requests_and_replies import LookupResult
 from common.query.protocol.tables import Tabulate
 from facade.alerts import validation
@@ -49,7 +50,7 @@ class Evaluation:
     """
 
     def __init__(self, query, **members):
-        self.log = AlertWorld().logs["c"]
+        self.log = AlertWorld(("c",)).logs["c"]
         self._client = client_of(self._handle)
         self.tables = Tables(self._client, lambda _worked_s: 0)
         self.condition = condition(parsed_rule(query, **members))
@@ -80,13 +81,21 @@ class Evaluation:
     async def at(self, now_ms):
         """Run a round with at most one query. Returns the occasions of its notifications."""
         watcher = self.condition
-        (result,) = (await self._client.ask(Match(watches=(watcher.watch(self._position),)), Matched)).results
-        self._position, watcher.observed_ms = result.next, now_ms
-        watcher.observe(result.tallies)
+        tallies = await self._new_matches()
+        watcher.observed_ms = now_ms
+        watcher.observe(tallies)
         watcher.advance(now_ms, 0, is_last=False)
         if watcher.needs_query:
             await watcher.query(self.tables)
         return self._notify(now_ms)
+
+    async def _new_matches(self):
+        """Like the evaluator, ask only if the log has grown."""
+        if Position.parse(self._position).vector(self.log.vector) == self.log.vector:
+            return ()
+        (result,) = (await self._client.ask(Match(watches=(self.condition.watch(self._position),)), Matched)).results
+        self._position = result.next
+        return result.tallies
 
     def _notify(self, now_ms):
         known = {notification.id for notification in self.sent}

@@ -20,6 +20,8 @@ from tests.unit.nodes.alerts.evaluation import client_of
 
 pytestmark = pytest.mark.usefixtures("one_host")
 
+EACH_MINUTE = {"above": 0, "window": "1m", "every": "1m"}
+
 
 async def courier_of(world, handle=None):
     client = client_of(handle or world.logs["c"].handle)
@@ -97,7 +99,7 @@ async def test_people_hear_of_a_second_burst_even_if_the_end_of_the_first_was_re
     async with AlertWorld() as world:
         world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
         world.receivers.refusal = refuse_ends
-        world.define("r", "boom", above=0, window="1m")
+        world.define("r", "boom", **EACH_MINUTE)
         world.define("other", "ping")
         await sleep(4)
         for _ in range(2):  # The chat accepts the pings, so it does not count as broken.
@@ -110,7 +112,7 @@ async def test_people_hear_of_a_second_burst_even_if_the_end_of_the_first_was_re
 async def test_people_get_no_repeat_when_missed_windows_and_their_end_are_made_together():
     async with AlertWorld(("c",)) as world:
         world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
-        world.define("r", "boom", above=0, window="1m")
+        world.define("r", "boom", **EACH_MINUTE)
         await sleep(4)
         await post_each_minute(world, ["boom"] * 2)
         await world.stop("c")
@@ -128,7 +130,7 @@ async def test_people_get_no_repeat_when_an_edit_ends_one_alert_and_opens_the_ne
         world.define("r", "ping", absent="1m")
         await sleep(4)
         await post_each_minute(world, ["boom"] * 3)
-        world.define("r", "boom", above=0, window="1m")
+        world.define("r", "boom", **EACH_MINUTE)
         await post_each_minute(world, ["boom"] * 4)
         await sleep(300)
 

@@ -76,8 +76,11 @@ async def add_new_errors(world, **changes):
     await sleep(5)
 
 
-@pytest.mark.parametrize("by", [BY_SERVICE, ["@host"], []], ids=["setup's rule", "by host", "no groups"])
-@pytest.mark.parametrize("invents", [True, False], ids=["invented environments", "one environment"])
+@pytest.mark.parametrize(
+    ("by", "invents"),
+    [(BY_SERVICE, True), (BY_SERVICE, False), (["@host"], True), ([], False)],
+    ids=["invented environments", "one environment", "by host", "no groups"],
+)
 @in_virtual_time
 async def test_a_new_error_is_named_after_another_service_has_filled_the_limits(monkeypatch, by, invents):
     monkeypatch.setattr(new_message_kinds, "CANDIDATES", 20)

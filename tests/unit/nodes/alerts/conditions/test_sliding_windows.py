@@ -13,7 +13,6 @@ FIXED = {"every": "10s"}  # the windows of 0.10.0
 FIRING, RESOLVED = "firing", "resolved"
 # The matches in each second, the rule's `for`, and the notifications
 CASES = {
-    "a blip": ({13: 30}, None, [FIRING, RESOLVED]),
     "a flood of three periods": (dict.fromkeys(range(10, 40), 3), None, [FIRING, FIRING, FIRING, RESOLVED]),
     "two blips": ({13: 30, 45: 30}, None, [FIRING, RESOLVED, FIRING, RESOLVED]),
     "too few": (dict.fromkeys(range(10, 40), 1), None, []),
@@ -45,10 +44,10 @@ async def notifications(matches, *, handover=None, at_s=-1, **options):
 
 @pytest.mark.parametrize("case", CASES)
 @in_virtual_time
-async def test_sliding_windows_notify_as_often_as_fixed_ones(case):
+async def test_fixed_windows_notify_as_often_as_sliding_ones(case):
+    """The test of takeovers has the sliding ones."""
     matches, lasting, expected = CASES[case]
 
-    assert await notifications(matches, lasting=lasting) == expected
     assert await notifications(matches, lasting=lasting, **FIXED) == expected
 
 

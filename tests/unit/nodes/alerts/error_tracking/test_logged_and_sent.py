@@ -4,6 +4,7 @@ from asyncio import sleep
 
 import pytest
 
+from common.error_tracking.logged_copies import WINDOW_MS
 from common.query.error_tracking import sentry_fields as names
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
@@ -80,7 +81,7 @@ async def test_a_failed_request_is_reported_only_if_its_crash_does_not_explain_i
         assert notifications == len(environments(world))
 
 
-@pytest.mark.parametrize("pause_s", [30, 600])
+@pytest.mark.parametrize("pause_s", [30, 2.1 * WINDOW_MS / 1_000])
 @in_virtual_time
 async def test_an_outage_is_new_although_its_route_has_crashed_before(pause_s):
     async with AlertWorld() as world:
