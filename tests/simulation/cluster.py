@@ -97,7 +97,7 @@ TINY_SEGMENTS = SegmentLimits(
 RETENTION_DAYS = 7  # less than clocks may be wrong
 DEBUG_DAYS = 70 / 24  # ends within the time that tests.simulation.old_data backfills
 RETENTION_S = 0.3  # between two removals; the shorter, the less a clock must be wrong to do harm
-RARE_RETENTION_S = 3.0  # where nothing is old and all clocks are right; idle rounds take a third of the CPU time
+RARE_RETENTION_S = retention.EXPIRE_S  # where nothing may expire; an idle second then costs a sixth as much
 
 
 @dataclass
@@ -703,6 +703,7 @@ class Simulation:
         seal: `[storage] seal` of the nodes, whose segments are tiny.
         archive: the ArchiveLimits of the nodes, which then share a bucket.
         topics: the nodes declare AUDIT and DEBUG.
+        retention_s: the pause between two removals.
 
     Attributes:
         faults: "time fault" of each injected fault.
@@ -718,7 +719,18 @@ class Simulation:
 
     running: ClassVar = []
 
-    def __init__(self, seed, *, nodes=3, registries=1, settings=DEFAULT, seal=False, archive=None, topics=False):
+    def __init__(
+        self,
+        seed,
+        *,
+        nodes=3,
+        registries=1,
+        settings=DEFAULT,
+        seal=False,
+        archive=None,
+        topics=False,
+        retention_s=RETENTION_S,
+    ):
         self.seal, self.has_services = seal, False
         self.topics, self.debug_gb = ("", AUDIT, DEBUG) if topics else ("",), 0.0
         self.lasting_topics = self.topics[:2]
@@ -728,7 +740,7 @@ class Simulation:
         self.network = Network(self.world)
         self.history = History()
         self.faults = []
-        self.retention_gb, self.retention_s = 0.0, RETENTION_S
+        self.retention_gb, self.retention_s = 0.0, retention_s
         self.retention_days, self.sizes, self.scan_s = RETENTION_DAYS, TINY_SEGMENTS, float("inf")
         self.store = archive and ObjectStore(self.world, archive)
         self._ids = 0

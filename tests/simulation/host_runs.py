@@ -1,6 +1,7 @@
 """Random schedules for hosts of `threefold serve`: changes of the hosts, operators' mistakes and faults, under load."""
 
 from tests.simulation import hosts, lasting, strangers
+from tests.simulation.cluster import RETENTION_S
 from tests.simulation.faults import QUIET_S, Result
 from tests.simulation.hosts import ServedRun
 
@@ -17,7 +18,7 @@ def run(seed, *, light=False):
     during a lasting cut between their nodes.
     """
     result, founders = Result(seed), FOUNDERS[seed % 4]
-    served = ServedRun(seed, founders, apart=founders[1:2] if seed % 5 == 0 else ())
+    served = ServedRun(seed, founders, apart=founders[1:2] if seed % 5 == 0 else (), retention_s=RETENTION_S)
     simulation, chance = served.simulation, served.world.random
     ends_s = served.world.now_s + LOAD_S
     served.load(ends_s, 25 if light else 3)

@@ -18,7 +18,7 @@ from nodes.replication.core.state_machine import DEFAULT
 from registry.host_list_gossip import Gossip
 from scripts.launcher.host_membership import HostsClient, why_needed_by
 from tests.simulation import faults
-from tests.simulation.cluster import Disk, Node, Registry
+from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Registry
 from tests.simulation.faults import DOWN_S, HEAL_S, HUNG_S, Run
 from tests.support.waiting import ManualClock
 
@@ -131,9 +131,9 @@ class ServedRun(Run):
         problems: disagreements about the order of the registries, and what tests.simulation.strangers finds.
     """
 
-    def __init__(self, seed, founders, *, apart=()):
+    def __init__(self, seed, founders, *, apart=(), retention_s=RARE_RETENTION_S):
         """The founders in `apart` are cut off from the others, and the caller must end that."""
-        super().__init__(seed, nodes=0, registries=0)
+        super().__init__(seed, nodes=0, registries=0, retention_s=retention_s)
         self.machines = {number: Machine(self, number) for number in range(1, MACHINES + 1)}
         self.members, self.strangers, self.removed, self.problems = [], [], set(), []
         addresses = [self.machines[number].address for number in founders]

@@ -50,8 +50,9 @@ class LimitRun:
         self._restarts_alone = restarts_alone  # a host with other settings also runs without its peers
         self.result, self._chance = Result(seed), random.Random(seed)
         archive = ArchiveLimits(self._chance.choice((0, 10**7)), 4.0, grace_s=1.0, settle_s=0.3)
-        self._simulation = simulation = Simulation(seed, seal="auto", archive=None if seed % 3 else archive)
-        simulation.retention_s = 3.0
+        self._simulation = simulation = Simulation(
+            seed, seal="auto", archive=None if seed % 3 else archive, retention_s=3.0
+        )
         rows = self._chance.choice((100, 5_000))
         simulation.sizes = simulation.sizes._replace(segment_rows=rows, group_rows=1_000, step_rows=500, block_rows=50)
         self._topics, self._nodes = ("", DEBUG) if has_topics else ("",), list(simulation.nodes.values())

@@ -20,7 +20,7 @@ from nodes.replication.core.effects import Settings
 from nodes.replication.core.state import Phase
 from scripts.client.connection import BACKOFF
 from tests.simulation import faults
-from tests.simulation.cluster import MERGE_COST, RARE_RETENTION_S, ending_all
+from tests.simulation.cluster import MERGE_COST, ending_all
 from tests.simulation.faults import Result, Run
 
 BATCH = 5
@@ -52,8 +52,7 @@ class SlowRun(Run):
     """
 
     def __init__(self, seed, *, slow, commit_s, min_in_sync=1):
-        super().__init__(seed, settings=replace(SETTINGS, min_in_sync=min_in_sync))
-        self.simulation.retention_s = 10 * RARE_RETENTION_S
+        super().__init__(seed, settings=replace(SETTINGS, min_in_sync=min_in_sync), retention_s=30.0)
         self.result = Result(seed, faults=self.simulation.faults)
         self.slow, self.commit_s = slow, commit_s
         self.answers, self.acknowledged_s, self.refusals, self.fenced = {}, [], 0, []

@@ -7,14 +7,14 @@ from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Append, Appended, Erase, Erased, Page, Read
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from tests.simulation import archive, mutants
-from tests.simulation.cluster import RARE_RETENTION_S, Node
+from tests.simulation.cluster import Node
 from tests.support.simulation.archive_steps import LIMITS, bucket_away, flush
 from tests.support.simulation.steps import ALL, A, B, C, on_disks, post, started
 
 
 def archived(*texts, limits=LIMITS):
     """A cluster whose messages are only in the bucket, and their ids."""
-    simulation = started(seal="auto", archive=limits, retention_s=RARE_RETENTION_S)
+    simulation = started(seal="auto", archive=limits)
     message_ids = [post(simulation, text, hours=1) for text in texts]
     flush(simulation)
     return simulation, message_ids

@@ -13,7 +13,8 @@ from common.protocol.requests_and_replies import Page, Read
 from common.query.protocol.saved_searches import TOPIC
 from common.telemetry.metrics import Timing
 from facade.client.followed_topics import FollowedTopics
-from tests.simulation.cluster import NODES, Node, Simulation
+from tests.simulation.cluster import NODES, Node
+from tests.support.simulation.steps import started
 
 
 class Texts(set):
@@ -61,8 +62,7 @@ def client_of(simulation):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_the_copy_has_every_acknowledged_change_and_nothing_that_was_removed(seed):
-    simulation, chance = Simulation(seed, seal=seed % 2 == 1), random.Random(seed)
-    simulation.start()
+    simulation, chance = started(seed, seal=seed % 2 == 1), random.Random(seed)
     writer, client, followed = Writer(simulation), client_of(simulation), FollowedTopics((TOPIC,), Texts)
 
     def read_for_a_while():

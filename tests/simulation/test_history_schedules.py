@@ -22,8 +22,7 @@ AMPLE = {"": TopicSettings(retention_gb=50)}  # a simulated node needs some limi
 
 def cluster_with(topics=AMPLE, *, seal="auto", **options):
     """A running cluster whose nodes have these settings, by topic."""
-    simulation = Simulation(1, seal=seal, **options)
-    simulation.retention_s = 1.0
+    simulation = Simulation(1, seal=seal, retention_s=1.0, **options)
     simulation.sizes = simulation.sizes._replace(segment_rows=ROWS, group_rows=ROWS, step_rows=ROWS, large_parts=1)
     for node in simulation.nodes.values():
         node.topics = topics

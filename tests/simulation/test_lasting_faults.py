@@ -7,8 +7,9 @@ Two healthy replicas are left, or one complete one, and the fault never ends. Wr
 import pytest
 
 from nodes.replication.core.state_machine import DEFAULT
-from tests.simulation.cluster import NODES, RARE_RETENTION_S, Simulation
+from tests.simulation.cluster import NODES, RARE_RETENTION_S, RETENTION_S
 from tests.simulation.world import both_ways
+from tests.support.simulation.steps import started
 
 A, B, C = NODES[:3]
 MARGIN_S = 6.0  # for a registry that starts, and for a client whose first attempts fail
@@ -41,6 +42,7 @@ def _one_way(one, other):
 
 
 NO_REGISTRY = "no registry runs"
+CLOCK_AHEAD = "the clock of A is 8 days ahead"  # By that clock, all messages have expired.
 FAULTS = {
     "the disk of A is full": _full,
     "a flush of A takes 0.12 s": _slow(0.12),
@@ -60,7 +62,7 @@ FAULTS = {
     "the last registry reaches only C": lambda simulation: _apart(simulation.registries[-1].address, A, B)(simulation),
     NO_REGISTRY: lambda simulation: [one.kill() for one in simulation.registries],
     "the clock of A is 5 minutes behind": _clock(-300),
-    "the clock of A is 8 days ahead": _clock(8 * 86_400),
+    CLOCK_AHEAD: _clock(8 * 86_400),
 }
 
 
@@ -136,10 +138,7 @@ def is_written(simulation, within_s):
 
 def why_not_served(fault, event, registries):
     """Why the service does not come back while the fault lasts; "" if it does."""
-    simulation = Simulation(1, registries=registries)
-    if "clock" not in fault:
-        simulation.retention_s = RARE_RETENTION_S
-    simulation.start()
+    simulation = started(registries=registries, retention_s=RETENTION_S if fault == CLOCK_AHEAD else RARE_RETENTION_S)
     assert simulation.written("before", within_s=1.0)
     FAULTS[fault](simulation)
     simulation.written("under the fault", within_s=3.0)

@@ -11,7 +11,7 @@ from common.protocol.requests_and_replies import Append, Appended, Code, Erase, 
 from nodes.handlers import resumable_requests
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import covers
-from tests.simulation.cluster import Node, Simulation
+from tests.simulation.cluster import Node
 from tests.support.simulation.archive_steps import READ, slow_down
 from tests.support.simulation.steps import A, B, C, asking, on_disks, post, started
 
@@ -57,8 +57,7 @@ def test_a_packed_import_appends_only_unknown_ids():
 
 def test_a_known_id_is_not_confirmed_by_too_few_replicas():
     """A confirmation promises `min_in_sync` disks."""
-    simulation = Simulation(1, settings=replace(DEFAULT, min_in_sync=2))
-    simulation.start()
+    simulation = started(settings=replace(DEFAULT, min_in_sync=2))
     request = Append(entries=(Message(post(simulation, "x"), "x"),), ticket=7)
     simulation.each(Node.kill, B, C)
     assert simulation.until(lambda: simulation.listed() == {A}, 10.0)

@@ -15,6 +15,9 @@ from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation import mutants, overload
 from tests.support.simulation.steps import A, B, C, started
 
+# Each has the scripted fault, the kind of slowness and the `min_in_sync` of other seeds.
+ALIKE_SEEDS = (7, 18, 19, 27, 30, 31, 32)
+
 
 def key_owned_by(address):
     return next(key for key in map(str, range(100)) if address in group_by_owner([key], (A, B, C)))
@@ -146,12 +149,10 @@ def test_a_comparison_of_journals_copies_nothing_that_a_slow_disk_is_about_to_co
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", [0, 12, 24])
-def test_no_seed_breaks_a_promise(first):
+@pytest.mark.parametrize("seed", [seed for seed in range(36) if seed not in ALIKE_SEEDS])
+def test_no_seed_breaks_a_promise(seed):
     """`python -m tests.simulation.run --slow` runs many seeds."""
-    results = map(overload.run, range(first, first + 12))
-
-    assert {} == {result.seed: result.problems for result in results if result.problems}
+    assert [] == overload.run(seed).problems
 
 
 @mutants.shown_by(

@@ -8,7 +8,6 @@ from nodes.replication.io_runtime import RESUMPTION_S
 from registry import in_sync_replicas
 from registry.in_sync_replicas import LEAD_RECORDS
 from tests.simulation import splits
-from tests.simulation.cluster import RARE_RETENTION_S
 from tests.support.simulation.steps import started
 
 MEAN_STALL_S = 0.1
@@ -27,7 +26,7 @@ def throttle(process):
 @pytest.mark.parametrize("are_together", [True, False])
 @pytest.mark.parametrize("number", range(3))
 def test_the_survivor_serves_until_the_others_have_caught_up(number, are_together, seed):
-    simulation = started(seed, registries=3, retention_s=RARE_RETENTION_S)
+    simulation = started(seed, registries=3)
     hosts = list(zip(simulation.nodes.values(), simulation.registries, strict=True))
     survivor, _ = hosts.pop(number)
     for side in [hosts[0] + hosts[1]] if are_together else hosts:

@@ -13,7 +13,7 @@ from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import Range
 from tests.chaos.checker import WriteOutcome
 from tests.simulation import mutants
-from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Simulation
+from tests.simulation.cluster import Disk, Node, Simulation
 from tests.simulation.world import Process, both_ways
 from tests.support.nodes.replicas import new_journal
 from tests.support.simulation.steps import ALL, A, B, C, start_and_wait_for, started
@@ -412,7 +412,7 @@ def test_nobody_founds_a_set_beside_another_version():
 @pytest.mark.parametrize("seed", range(2))
 def test_a_replica_that_cannot_erase_stays_outside_and_stops_nobody(seed):
     """C was down during an upgrade and an erasure, and returns with its version. Then the others restart."""
-    simulation = started(seed, retention_s=RARE_RETENTION_S)
+    simulation = started(seed)
     simulation.nodes[C].kill()
     assert simulation.written("secret", within_s=2.0)
     assert simulation.ask(Erase(id=simulation.history.writes[0].ids[0]), Erased).known
@@ -471,7 +471,7 @@ def test_a_keyed_batch_does_not_wait_for_a_fenced_owner():
 def test_the_larger_side_wins():
     """A loses its links to B and C, not to the registry, on a quiet cluster: B and C stay, whoever notices first."""
     for seed in range(10):
-        simulation = started(seed, retention_s=RARE_RETENTION_S)
+        simulation = started(seed)
         simulation.pass_time(seed / 10)
         simulation.network.cut(both_ways(A, B, C))
         simulation.pass_time(4.0)

@@ -8,7 +8,7 @@ from common.protocol.requests_and_replies import Code, Erase, Erased, Read
 from nodes.replication.permission_to_write_segments import DECIDE_S
 from nodes.replication.segment_repair import BACKOFF
 from nodes.storage.db.metadata_tables import INHERITED
-from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Simulation
+from tests.simulation.cluster import Disk, Node, Simulation
 from tests.support.simulation.steps import ALL, A, B, C, on_disks, post, started
 
 
@@ -81,7 +81,7 @@ def test_sealing_begins_when_every_node_is_known_to_read_segments():
 @pytest.fixture
 def sealed():
     """A cluster whose nodes have sealed the same messages at different times, and their ids by text."""
-    simulation, message_ids = started(seal="auto", retention_s=RARE_RETENTION_S), {}
+    simulation, message_ids = started(seal="auto"), {}
     # Only A merges all messages into one large segment.
     simulation.sizes = simulation.sizes._replace(large_parts=1)
     restart(simulation, B, C)

@@ -22,7 +22,7 @@ from common.protocol.requests_and_replies import (
 from common.query.protocol.summary_requests import Count
 from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation import mutants
-from tests.simulation.cluster import Disk, Node, Simulation
+from tests.simulation.cluster import RETENTION_S, Disk, Node, Simulation
 from tests.simulation.lifecycle import restore
 from tests.support.simulation.steps import ALL, HOUR_MS, A, B, C, asking, on_disks, post, start_and_wait_for, started
 
@@ -117,7 +117,7 @@ def test_an_erased_text_does_not_return_through_a_second_id(erased, merged):
 @pytest.mark.parametrize(("arrived_h", "copies"), [(0, 1), (23, 1), (25, 2)])
 def test_a_key_counts_from_its_arrival(arrived_h, copies):
     """The date of the record does not matter, nor when a replica has copied it."""
-    simulation = started()
+    simulation = started(retention_s=RETENTION_S)
     first = post(simulation, "dated", hours=99, key="k", arrived_h=arrived_h)
     wipe(simulation, *ALL)
     post(simulation, "new", key="another")

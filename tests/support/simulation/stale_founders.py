@@ -9,8 +9,7 @@ MISSED = {f"missed {number}" for number in range(3)}
 
 
 def started(registries=1):
-    simulation = Simulation(1, registries=registries)
-    simulation.retention_s = RARE_RETENTION_S
+    simulation = Simulation(1, registries=registries, retention_s=RARE_RETENTION_S)
     simulation.start()
     return simulation
 

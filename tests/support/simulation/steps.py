@@ -3,16 +3,15 @@
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Append, Appended
 from nodes.replication.core.state_machine import DEFAULT
-from tests.simulation.cluster import NODES, RETENTION_S, Simulation
+from tests.simulation.cluster import NODES, RARE_RETENTION_S, Simulation
 
 ALL = A, B, C = NODES[:3]
 HOUR_MS = 3_600_000
 
 
-def started(seed=1, *, retention_s=RETENTION_S, **options):
+def started(seed=1, *, retention_s=RARE_RETENTION_S, **options):
     """Three replicas in sync."""
-    simulation = Simulation(seed, **options)
-    simulation.retention_s = retention_s
+    simulation = Simulation(seed, retention_s=retention_s, **options)
     simulation.start()
     return simulation
 
