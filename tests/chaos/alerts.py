@@ -28,6 +28,7 @@ from common import hostport, ids
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
 from tests.chaos.faults.hosts import Hosts
+from tests.support.forking import templates
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.receiver import Receiver
 from tests.support.served import LONGEST_S, Foreground, wait_until_in_sync
@@ -72,12 +73,13 @@ class Site:
 
     def start(self, *numbers, checkout=ROOT):
         """Start hosts, and wait until all three are in sync."""
+        python_m = templates.python_m() if checkout == ROOT else [sys.executable, "-m"]
         for number in numbers:
             within = self.network.within(self.ips[number]) if self.network else ()
             serve = ("serve", "--host", self.facades[number], "--peers", ",".join(self.facades.values()))
             self._starts += 1
             self.running[number] = Foreground(
-                [*within, sys.executable, "-m", "scripts.cli", *serve, *self.data(number)],
+                [*within, *python_m, "scripts.cli", *serve, *self.data(number)],
                 self.folder / f"{self._starts}-host{number}.log",
                 cwd=checkout,
                 env=os.environ | {"THREEFOLD_CONFIG": str(self.config), "THREEFOLD_INSECURE": "true"},

@@ -23,13 +23,10 @@ STRICT = {"THREEFOLD_STORAGE__RETENTION_GB": "0.00001"}
 
 
 class Machines(Site):
-    """Hosts that run this checkout, or the one in PYTHONPATH; each has its data in the folder `data`."""
+    """Hosts that run this checkout; each has its data in the folder `data`."""
 
     def __init__(self, hosts, folder):
-        (program := folder / "bin" / "threefold").parent.mkdir()
-        program.write_text(f'#!/bin/sh\nexec {sys.executable} -m scripts.cli "$@"\n')
-        program.chmod(0o755)
-        super().__init__(hosts, folder, program)
+        super().__init__(hosts, folder, sys.executable)
         (config := folder / "config.toml").write_text('[storage]\nengine = "embedded"\n')
         self.environ |= {"PYTHONPATH": str(ROOT), "THREEFOLD_CONFIG": str(config)}
 
@@ -105,7 +102,8 @@ def test_hosts_agree_on_an_id_after_an_upgrade_and_then_refuse_a_stranger(site, 
     """Their earlier version had no cluster id. The stranger has the address of the registry that decides."""
     earlier = checkout_of("4a33425", tmp_path)
     for number in (1, 2):
-        site.serve(number, TWO, PYTHONPATH=str(earlier))
+        line = f"{sys.executable} -m scripts.cli serve --host 10.0.0.{number} --data data {TWO}"
+        site.start(number, line, PYTHONPATH=str(earlier))
     assert "cluster_id" not in site.in_sync(1, 2)
     site.post(1, "earlier")
     site.kill_all()
@@ -170,9 +168,7 @@ def test_a_hand_configured_cluster_does_not_use_a_stranger(site):
     def start(number):
         own = config.replace('address = "10.0.0.1:5000"', f'address = "10.0.0.{number}:5000"')
         (path := site.home(number) / "config.toml").write_text(site.translated(own))
-        own_lines = [
-            line.replace("10.0.0.1", f"10.0.0.{number}").replace("python", sys.executable) for _, line in lines
-        ]
+        own_lines = [line.replace("10.0.0.1", f"10.0.0.{number}") for _, line in lines]
         return [site.start(number, line, THREEFOLD_CONFIG=str(path)) for line in own_lines[:-1]]
 
     running = {number: start(number) for number in (2, 3)}

@@ -7,9 +7,7 @@ import os
 import re
 import shlex
 import subprocess
-import sys
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 
 import pytest
 
@@ -23,6 +21,7 @@ from scripts.launcher.local_cluster import Cluster
 from tests.chaos.convergence import differing
 from tests.support.clusters import fill, running_cluster, wait_for_all_nodes
 from tests.support.commands import url
+from tests.support.forking import write_forking_programs
 from tests.support.http_client import client
 from tests.support.manual import blocks
 from tests.support.processes import started
@@ -39,6 +38,8 @@ class Operator:
     def __init__(self, cluster):
         self.cluster = cluster
         self.folder = cluster.path.parent
+        (self.folder / "bin").mkdir()
+        write_forking_programs(self.folder / "bin")
 
     def localized(self, script):
         """A script with the ports and folders of this cluster."""
@@ -51,7 +52,8 @@ class Operator:
     def run(self, *scripts):
         """Run scripts, in which every command must succeed; return their output."""
         environ = {name: value for name, value in os.environ.items() if not name.startswith("FACADE_")} | {
-            "PATH": os.pathsep.join([str(ROOT / "scripts"), str(Path(sys.executable).parent), os.environ["PATH"]]),
+            "PATH": os.pathsep.join([str(self.folder / "bin"), os.environ["PATH"]]),
+            "PYTHONPATH": str(ROOT),
             "THREEFOLD_CONFIG": str(self.cluster.path),
         }
         script = self.localized("".join(scripts))

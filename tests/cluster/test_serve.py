@@ -38,7 +38,7 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     """Its logs are merged, one copy is no alarm, and SIGTERM ends everything with 0. Relative files are found."""
     (tmp_path / "hook").write_text("http://127.0.0.1:9/hook")
     site.config.write_text(site.config.read_text() + '[notify.ops]\nkind = "webhook"\nurl_file = "hook"\n')
-    host, address = site.serve(1), site.address(1)
+    host, address = site.serve(1, forked=False), site.address(1)
     assert f"http://{address}/" == host.wait_for("ready")["url"]
     assert f'url_file = "{tmp_path / "hook"}"' in (tmp_path / "data" / "serve" / "serve.toml").read_text()
     assert {"registry", "nodes", "facade"} == {line["service"] for line in host.events("listening")}

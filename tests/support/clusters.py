@@ -41,14 +41,14 @@ def running_cluster(folder, *, engine, nodes=3, keyed=False, more="", forked=Tru
         nodes: the number of logging nodes.
         keyed: True if its processes have keys.
         more: lines that are added to its configuration.
-        forked: False for new interpreters, as with Hazelcast. Tests of the launcher and of memory need them.
+        forked: False for new interpreters. Tests of the launcher and of memory need them.
         kwargs: options of Cluster.
     """
     write_config(folder / "config.toml", nodes=nodes, more=('[security]\nkeys = "keys"\n' if keyed else "") + more)
     if keyed:
         for name in keys.all_names(config.load(folder / "config.toml")):
             keys.write_pair(folder / "keys", name)
-    kind = ForkedCluster if forked and engine == "embedded" else Cluster
+    kind = ForkedCluster if forked else Cluster
     with up_until_killed(kind(folder / "config.toml", engine=engine, **kwargs)) as cluster:
         yield cluster
 

@@ -5,42 +5,23 @@ for the command, and is answered with its exit code.
 """
 
 import ctypes
-import gc
-import importlib
 import json
 import multiprocessing
 import os
-import pkgutil
 import subprocess
 import sys
 
-import psutil
-
 from common.runtime.process_setup import die_with_parent
 from scripts.command_line import program, serve_with_minimal_imports
-from scripts.command_line.commands import lazy_command_table
-from tests.support.forking import MODULES
+from tests.support.forking import ALL_MODULES
+from tests.support.program_template import import_product
 
-COMMANDS = ("serve", "backup", "restore", "repair", "cluster", "tokens", "export")
 PR_SET_DUMPABLE = 4  # <sys/prctl.h>
 CLONE_NEWNS = 0x20000  # <sched.h>
 
 
 def main():
-    inherited = set(os.environ)
-    storage = pkgutil.walk_packages(importlib.import_module("nodes.storage").__path__, "nodes.storage.")
-    modules = [module for modules in MODULES.values() for module in modules]
-    modules.append("scripts.command_line.commands.http_client_setup")
-    for module in (*modules, *(module.name for module in storage)):
-        importlib.import_module(module)
-    for name in COMMANDS:
-        program.main.commands[name].load()
-    for name in lazy_command_table.CLIENT_COMMANDS:
-        lazy_command_table.load(name)
-    assert 1 == psutil.Process().num_threads(), "a process with threads must not fork"
-    gc.freeze()
-    defaults = {name: os.environ[name] for name in os.environ.keys() - inherited}  # Imports have set these.
-
+    defaults = import_product(ALL_MODULES)
     children = {}
     for line in sys.stdin:
         match json.loads(line):

@@ -1,14 +1,18 @@
-"""Clusters whose processes are forks, as under `threefold serve`. Imports are most of the CPU time of a start.
+"""Clusters and commands whose processes are forks. Imports are most of the CPU time of a start.
 
-A fork reports no exit status, and its resident memory grows as it touches its libraries.
+The resident memory of a fork grows as it touches its libraries. The forks of a cluster report no exit status.
 """
 
 import contextlib
 import json
 import os
+import shlex
+import socket
 import subprocess
 import sys
+import tempfile
 import threading
+from pathlib import Path
 
 from common.errors import FatalError
 from scripts.launcher import background_processes
@@ -27,16 +31,18 @@ MODULES = {
     ),
     "facade": ("facade.worker_processes", "facade.component_wiring"),
 }
+ALL_MODULES = [module for modules in MODULES.values() for module in modules]
 # A fork may differ from its template in the variables that start like this. No import reads them.
 FREE_VARIABLES = ("THREEFOLD_", "AWS_", "PYTEST_", "PYTHON", "FACADE_URL", "XDG_STATE_HOME", "no_proxy", "NO_PROXY")
 NO_ARROW_THREAD = {"JE_ARROW_MALLOC_CONF": "background_thread:false"}  # or importing pyarrow starts one
 
 
 class Templates:
-    """Processes of `template.py`, started on first use. Their forks die with them."""
+    """Processes of `template.py` and `program_template.py`, started on first use. Their forks die with them."""
 
     def __init__(self):
         self._running, self._environ, self._lock = {}, None, threading.Lock()
+        self._sockets = {}  # by interpreter, the folder in which its `program_template.py` listens
 
     def enable(self):
         """From now on, fork the processes that have the present environment and are not measured for coverage."""
@@ -62,6 +68,26 @@ class Templates:
             print(json.dumps([spec.arguments, dict(environ), str(log)]), file=template.stdin, flush=True)
             assert template.stdout.readline(), f"the template of {spec.name} has ended"
 
+    def python_m(self, python=sys.executable):
+        """The start of a command line that acts like `python -m`, for the programs of the product.
+
+        They are those of this checkout, unless `python` is that of an environment with the wheel. The fork gets no
+        other user, limits, control group or preloaded library than this process has.
+        """
+        if not self.can_fork(os.environ):
+            return [str(python), "-m"]
+        with self._lock:
+            if python not in self._sockets:
+                self._start_program_template(python)
+        return [sys.executable, "-IS", str(Path(__file__).with_name("stand_in.py")), self._address_of(python)]
+
+    def fork_of(self, pid):
+        """The id of the process that does the work of a process: its fork if it is a stand-in, or else its own."""
+        for folder in self._sockets.values():
+            with contextlib.suppress(FileNotFoundError):
+                return int(Path(folder.name, str(pid)).readlink().name)
+        return pid
+
     def end(self):
         while self._running:
             with self._running.popitem()[1] as template:
@@ -69,9 +95,40 @@ class Templates:
                 with contextlib.suppress(subprocess.TimeoutExpired):
                     template.wait(background_processes.END_S)
                 template.kill()
+        while self._sockets:
+            self._sockets.popitem()[1].cleanup()
+
+    def _start_program_template(self, python):
+        self._sockets[python] = tempfile.TemporaryDirectory(prefix="template-")
+        code = {"PYTHONPATH": str(background_processes.ROOT)} if python == sys.executable else {}
+        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+            listener.bind(self._address_of(python))
+            listener.listen()
+            self._running[python] = subprocess.Popen(
+                [python, "-P", Path(__file__).with_name("program_template.py"), str(listener.fileno()), *ALL_MODULES],
+                env=self._environ | NO_ARROW_THREAD | code,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                pass_fds=[listener.fileno()],
+            )
+
+    def _address_of(self, python):
+        return f"{self._sockets[python].name}/socket"
 
 
 templates = Templates()
+
+
+def write_forking_programs(folder, python=sys.executable):
+    """Write `threefold` and `python` into a folder for the PATH of shell scripts. They run modules as forks."""
+    python_m = shlex.join(templates.python_m(python))
+    scripts = {
+        "threefold": f'exec {python_m} scripts.cli "$@"',
+        "python": f'[ "$1" = -m ] || exec {shlex.quote(str(python))} "$@"\nshift\nexec {python_m} "$@"',
+    }
+    for name, script in scripts.items():
+        (folder / name).write_text(f"#!/bin/sh\n{script}\n")
+        (folder / name).chmod(0o755)
 
 
 class ForkedCluster(Cluster):

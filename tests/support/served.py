@@ -10,7 +10,8 @@ from common.errors import PeerError
 from common.protocol.requests_and_replies import Ping
 from common.rpc.client import SingleTransport
 from scripts.client import Client, Error
-from scripts.launcher.background_processes import gone
+from scripts.launcher.background_processes import gone, tree
+from tests.support.forking import templates
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.waiting import eventually
 
@@ -39,9 +40,7 @@ class Foreground:
 
     def descendants(self):
         """The processes that the command has started."""
-        with suppress(psutil.NoSuchProcess):
-            return psutil.Process(self.process.pid).children(recursive=True) if self.process.poll() is None else []
-        return []
+        return self._family()[1:]
 
     def stop(self):
         """Send SIGTERM, and return the exit code."""
@@ -54,10 +53,16 @@ class Foreground:
 
     def kill(self):
         """Send SIGKILL to the command alone, and wait until all its descendants have died with it."""
-        descendants = self.descendants()
+        family = self._family()
         self.process.kill()
         self.wait()
-        eventually(lambda: all(map(gone, descendants)))
+        eventually(lambda: all(map(gone, family)))
+
+    def _family(self):
+        """The process that runs the command, and then its descendants."""
+        with suppress(psutil.NoSuchProcess):
+            return tree(psutil.Process(templates.fork_of(self.process.pid))) if self.process.poll() is None else []
+        return []
 
 
 def answers_without_key(address):

@@ -11,6 +11,7 @@ from common import hostport
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
 from tests.support.commands import threefold
+from tests.support.forking import templates
 from tests.support.processes import run_program
 from tests.support.served import Foreground
 
@@ -31,8 +32,9 @@ class Loopback:
     def data(self, number):
         return ("--data", str(self.folder / f"host{number}"))
 
-    def serve(self, number, *arguments):
-        command = [sys.executable, "-m", "scripts.cli", "serve", "--host", self.address(number), *arguments]
+    def serve(self, number, *arguments, forked=True):
+        python_m = templates.python_m() if forked else [sys.executable, "-m"]
+        command = [*python_m, "scripts.cli", "serve", "--host", self.address(number), *arguments]
         environ = os.environ | {"THREEFOLD_CONFIG": str(self.config)}
         self.started.append(Foreground(command, self.folder / f"{len(self.started)}.log", cwd=ROOT, env=environ))
         return self.started[-1]
