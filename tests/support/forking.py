@@ -111,6 +111,7 @@ class Templates:
                 stdout=subprocess.PIPE,
                 pass_fds=[listener.fileno()],
             )
+        assert self._running[python].stdout.readline(), f"the template of {python} has ended"
 
     def _address_of(self, python):
         return f"{self._sockets[python].name}/socket"

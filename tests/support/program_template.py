@@ -49,6 +49,7 @@ def import_product(modules):
 def main():
     listener = socket.socket(fileno=int(sys.argv[1]))
     defaults = import_product(sys.argv[2:])
+    os.write(1, b"ready\n")
     while sys.stdin not in select.select([listener, sys.stdin], [], [])[0]:
         with listener.accept()[0] as connection:
             forks.Process(target=supervise, args=(listener, connection, defaults)).start()
@@ -87,7 +88,10 @@ def run(stand_in, arguments, environ, streams, connection, bind_to_parent):
     for number, stream in zip(STREAMS, streams, strict=True):
         os.dup2(stream, number)
         os.close(stream)
-    sys.stdin = open(0, closefd=False)  # noqa: SIM115 (multiprocessing has replaced it)
+    # The objects of the template remember whether its own files can seek.
+    sys.stdin = os.fdopen(0, closefd=False)
+    sys.stdout = os.fdopen(1, "w", closefd=False)
+    sys.stderr = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
 
     folder = Path(f"/proc/{stand_in}/cwd").readlink()
     for kind in ("net", "mnt"):

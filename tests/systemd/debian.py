@@ -21,7 +21,7 @@ import click
 import psutil
 
 from scripts.client.program import SERVER_PACKAGES
-from scripts.launcher.background_processes import ROOT
+from scripts.launcher.background_processes import ROOT, gone
 from scripts.machine import service_installation
 from tests.support.installation import install_client
 from tests.systemd.network import NUMBERS, Port
@@ -41,6 +41,7 @@ class Debian:
         self.name = name
         self.folder = FOLDER / "machines" / name
         self.root = self.folder / "root"
+        self._init = None
 
     @property
     def port(self):
@@ -109,9 +110,11 @@ class Debian:
 
     def init(self):
         """The process of the container's systemd; None if it does not run."""
-        nspawn = self._nspawn()
-        with suppress(psutil.NoSuchProcess):
-            return nspawn and next((child for child in nspawn.children() if child.name() == "systemd"), None)
+        if not self._init or gone(self._init):  # A search reads the command lines of all processes.
+            self._init, nspawn = None, self._nspawn()
+            with suppress(psutil.NoSuchProcess):
+                self._init = nspawn and next((child for child in nspawn.children() if child.name() == "systemd"), None)
+        return self._init
 
     def shut_down(self):
         if nspawn := self._nspawn():

@@ -13,7 +13,7 @@ from tests.systemd.network import Port
 
 AS_COLLECTOR = "export $(grep -v ^FACADE_URL /etc/threefold/collect.env)"
 WRITER = """systemd-run --unit=writer bash -c 'for ((n = 0; ; n++)); do
-    echo numbered-$HOSTNAME-$n >> /srv/app.log; sleep 0.2; done'"""
+    echo numbered-$HOSTNAME-$n >> /srv/app.log; sleep 0.5; done'"""
 JOB_LINES = 20
 JOB = f"""
 import logging, sys, threefold
