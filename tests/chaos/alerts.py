@@ -138,8 +138,7 @@ class Site:
         self.receiver.down()
 
     def _signal(self, number, which):
-        host = self.running[number]
-        for process in (*host.descendants(), host.process):
+        for process in reversed(self.running[number].family()):
             with suppress(psutil.NoSuchProcess):
                 process.send_signal(which)
 

@@ -58,7 +58,7 @@ def main():
 
 
 def supervise(listener, connection, defaults):
-    """Start the program of a stand-in, pass on its signals, and send it the exit code."""
+    """Start the program of a stand-in, and send the stand-in its process id, and then its exit code."""
     folder = Path(listener.getsockname()).parent
     listener.close()
     request, streams, _, _ = socket.recv_fds(connection, REQUEST_BYTES, len(STREAMS))
@@ -68,13 +68,10 @@ def supervise(listener, connection, defaults):
     fork.start()
     (link := folder / str(stand_in)).symlink_to(f"/proc/{fork.pid}")  # for `Templates.fork_of`
 
-    ended = os.pidfd_open(fork.pid)
-    while ended not in select.select([connection, ended], [], [])[0]:
-        signal_number = connection.recv(1)
-        if not signal_number:  # The stand-in was killed.
-            fork.kill()
-            break
-        os.kill(fork.pid, signal_number[0])
+    with suppress(ConnectionError):
+        connection.send(b"%d" % fork.pid)
+    select.select([connection, os.pidfd_open(fork.pid)], [], [])  # until one of the two has ended
+    fork.kill()
     fork.join()
     link.unlink()
     with suppress(ConnectionError):

@@ -40,7 +40,7 @@ class Foreground:
 
     def descendants(self):
         """The processes that the command has started."""
-        return self._family()[1:]
+        return self.family()[1:]
 
     def stop(self):
         """Send SIGTERM, and return the exit code."""
@@ -53,12 +53,12 @@ class Foreground:
 
     def kill(self):
         """Send SIGKILL to the command alone, and wait until all its descendants have died with it."""
-        family = self._family()
+        family = self.family()
         self.process.kill()
         self.wait()
         eventually(lambda: all(map(gone, family)))
 
-    def _family(self):
+    def family(self):
         """The process that runs the command, and then its descendants."""
         with suppress(psutil.NoSuchProcess):
             return tree(psutil.Process(templates.fork_of(self.process.pid))) if self.process.poll() is None else []
@@ -91,15 +91,18 @@ def wait_until_in_sync(*facades, token="", ask=status_of):
     """Wait until each facade sees exactly these hosts, in sync, and the same order of registries; returns a status."""
     statuses = []
 
+    def sees_all_in_sync(status):
+        sizes = {len(status[kind]) for kind in ("registries", "logging_nodes")}
+        in_sync = all(node["listed"] and len(node["in_sync"]) == len(facades) for node in status["logging_nodes"])
+        return sizes == {len(facades)} and in_sync
+
     def agrees():
-        statuses[:] = [ask(facade, token) for facade in facades]
-        if not all(statuses):
-            return False
-        orders = {tuple(registry["address"] for registry in status["registries"]) for status in statuses}
-        sizes = {len(status[kind]) for status in statuses for kind in ("registries", "logging_nodes")}
-        nodes = [node for status in statuses for node in status["logging_nodes"]]
-        in_sync = all(node["listed"] and len(node["in_sync"]) == len(facades) for node in nodes)
-        return len(orders) == 1 and sizes == {len(facades)} and in_sync
+        statuses.clear()
+        for facade in facades:
+            statuses.append(status := ask(facade, token))
+            if not (status and sees_all_in_sync(status)):
+                return False  # The others are not asked, because a status is work for every process of the cluster.
+        return len({tuple(registry["address"] for registry in status["registries"]) for status in statuses}) == 1
 
     try:
         eventually(agrees, timeout_s=LONGEST_S)

@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import sys
+from contextlib import suppress
 
 
 def main():
@@ -15,8 +16,14 @@ def main():
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
         connection.connect(address)
         socket.send_fds(connection, [marshal.dumps((os.getpid(), arguments, dict(os.environ)))], [0, 1, 2])
+        fork = int(connection.recv(16))
+
+        def pass_on(number, _frame):
+            with suppress(ProcessLookupError):
+                os.kill(fork, number)
+
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            signal.signal(number, lambda received, _: connection.send(bytes([received])))
+            signal.signal(number, pass_on)
         code = int(connection.recv(16))
     if code < 0:  # A signal has ended the fork.
         if -code != signal.SIGKILL:

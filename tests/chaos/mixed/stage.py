@@ -12,9 +12,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from common.topics import DEFAULT
+from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import write_config
 from scripts.launcher.local_cluster import Cluster
 from tests.support.clusters import up_until_killed
+from tests.support.forking import templates
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 
@@ -113,7 +115,8 @@ class Stage:
 
     def command(self, *words, given=""):
         """Run `threefold WORDS` of the checkout; a timeout gives the exit code -1."""
-        command = [self._python, "-m", "scripts.cli", "--config", str(self.cluster.path), *words]
+        python_m = templates.python_m() if self._checkout == ROOT else [self._python, "-m"]
+        command = [*python_m, "scripts.cli", "--config", str(self.cluster.path), *words]
         options = {"cwd": self._checkout, "env": self._environ, "capture_output": True, "text": True}
         try:
             return subprocess.run(command, input=given, timeout=COMMAND_S, check=False, **options)
@@ -150,5 +153,9 @@ def staged(folder, checkout, min_in_sync, *, has_topics):
     """A running Stage with its files in a folder. Its bucket has no latency yet."""
     with s3_mock() as bucket, Receiver() as receiver:
         stage = Stage(folder, bucket, receiver, checkout, min_in_sync, has_topics=has_topics)
-        with up_until_killed(stage.cluster):
-            yield stage
+        templates.enable()
+        try:
+            with up_until_killed(stage.cluster):
+                yield stage
+        finally:
+            templates.end()

@@ -1,10 +1,12 @@
 """The built wheel, installed as users install it."""
 
+import fcntl
 import os
 import subprocess
 import sys
 import sysconfig
 import venv
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -17,8 +19,8 @@ LONGEST_S = 120
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory):
     """The wheel of this checkout; the build backend is in this environment, so nothing is downloaded."""
-    (folder := tmp_path_factory.getbasetemp() / "wheel").mkdir(exist_ok=True)  # shared by the modules that import this
-    return next(folder.glob("*.whl"), None) or build(ROOT, folder, "--wheel")
+    with _shared_folder(tmp_path_factory, "wheel") as folder:
+        return next(folder.glob("*.whl"), None) or build(ROOT, folder, "--wheel")
 
 
 def build(source, folder, *options):
@@ -48,15 +50,26 @@ def build(source, folder, *options):
 @pytest.fixture(scope="module")
 def threefold(wheel, tmp_path_factory):
     """The path of the console script in a new virtual environment, which has the libraries of this one."""
-    folder = tmp_path_factory.getbasetemp() / "installed"  # shared like the wheel
-    if (program := folder / "bin" / "threefold").exists():
-        return str(program)
-    venv.create(folder, symlinks=True)
-    pip = [sys.executable, "-m", "pip", "--python", str(folder), "install", "--quiet", "--no-deps", "--no-index"]
-    run([*pip, "--no-compile", str(wheel)], folder, {})
-    (packages,) = folder.glob("lib/python*/site-packages")
-    (packages / "libraries.pth").write_text(sysconfig.get_path("purelib"))
+    with _shared_folder(tmp_path_factory, "installed") as folder:
+        if not (program := folder / "bin" / "threefold").exists():
+            venv.create(folder, symlinks=True)
+            pip = [sys.executable, "-m", "pip", "--python", str(folder), "install", "--quiet"]
+            run([*pip, "--no-deps", "--no-index", "--no-compile", str(wheel)], folder, {})
+            (packages,) = folder.glob("lib/python*/site-packages")
+            (packages / "libraries.pth").write_text(sysconfig.get_path("purelib"))
     return str(program)
+
+
+@contextmanager
+def _shared_folder(tmp_path_factory, name):
+    """A folder for all modules and processes of this test run, which is locked during the block."""
+    base = tmp_path_factory.getbasetemp()
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        base = base.parent
+    with (base / f"{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        (base / name).mkdir(exist_ok=True)
+        yield base / name
 
 
 def run(command, folder, environ, *, stdin=""):
