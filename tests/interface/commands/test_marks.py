@@ -6,6 +6,7 @@ from datetime import timedelta
 from scripts.client import Client
 from tests.support.commands import objects, on_terminal, run, table, url
 from tests.support.history import wait_until
+from tests.support.waiting import eventually
 
 
 def test_marks_change_what_a_terminal_shows_but_no_pipe(module_host):
@@ -107,6 +108,27 @@ def test_a_mark_is_narrowed_to_its_query_or_says_what_else_it_hides(module_host)
         assert {"no price": 1} == open_rows()
         assert ["one route", "ends at 100 lines in an hour"] == table(run(host, "marks", "list"))[1][-2:]
         assert 1 == client.ignore_kind("refused with <#>", service="bank", query="401").outside_query
+
+
+def test_a_surge_ends_the_ignore_of_a_kind_with_details(module_host):
+    """The first surge shows that both marks are watched, so that only arriving lines can reveal the second."""
+    plain = "the scanner is jammed"
+    with_host = "ConnectionError: HTTPSConnectionPool(host='bank.example', port=443): Max retries exceeded"
+    fields = {"level": "error", "service": "till"}
+    with Client(url(module_host)) as client:
+
+        def open_kinds():
+            return [row.kind for row in client.patterns("@service=till", by="kind", marks="open").patterns]
+
+        client.send_many([(plain, fields), (with_host, fields)])
+        assert "; Host: bank.example" in " ".join(open_kinds())
+        assert 0 == run(module_host, "marks", "ignore", "@service=till", "--all", "--until-surge").returncode
+        assert [] == open_kinds()
+
+        client.send_many([(plain, fields)] * 100)
+        eventually(lambda: 1 == len(open_kinds()))
+        client.send_many([(with_host, fields)] * 100)
+        eventually(lambda: 2 == len(open_kinds()))
 
 
 def test_a_note_is_shown_as_text_and_leaves_the_disk_when_it_is_deleted(module_host):
