@@ -12,7 +12,8 @@ SOURCES = {
         "ansi_colours line_prefixes unwrap_inner_message stack_trace_languages/* stack_trace_languages/builtin/*"
     ),
     "common/query": (
-        "masking_for_patterns number_and_unit_parsing value_shapes service_and_host functions/sum stages/extract"
+        "values/masking_for_patterns values/number_and_unit_parsing values/value_shapes records/service_and_host"
+        " functions/sum stages/extract"
     ),
     "common/query/error_tracking": (
         "root_cause_exception exceptions/* exception_dimensions classify_record http_requests sender_templates"
@@ -24,7 +25,7 @@ SOURCES = {
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (4, 6, "6fedaa9f21c3cc02")
+RECORDED = (4, 6, "2a370ad021a5426f")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."
