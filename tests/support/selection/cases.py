@@ -1,7 +1,7 @@
 """Keeps a few cases of a parametrized test in `make test`.
 
-Use the mark `sampled` only if the cases are alike, such as seeds or sizes. If each tests another feature, name the
-quick ones with `quick_only`.
+Use the mark `sampled` if the cases are alike, such as seeds or sizes, or if each takes over a tenth of a second. To
+choose the quick ones yourself, name them with `quick_only`.
 """
 
 import math

@@ -65,6 +65,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", FAULTS)
 def test_the_faulty_service_comes_before_its_victims_and_a_stray_error(http, fault):
     store(http, WIKI, lines("wiki", "bad markup", [150], level="error"), *FAULTS[fault])
@@ -290,6 +291,7 @@ def importance_of_texts(http, texts, times, level="error"):
     return {text: by_service[NAMES[number]] for number, text in enumerate(texts)}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("start", range(0, len(LOOKALIKES), 7))
 def test_a_fault_is_not_taken_for_noise_with_similar_words(http, start):
     expected = {}
@@ -357,6 +359,7 @@ CIRCUMSTANCES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("case", CIRCUMSTANCES)
 def test_circumstances_tell_noise_from_a_fault(http, case):
     noise, fault = CIRCUMSTANCES[case]

@@ -49,6 +49,7 @@ def test_only_the_first_line_of_a_release_that_replaces_another_counts(http, his
     assert expected == listed(http)
 
 
+@pytest.mark.slow
 def test_a_long_range_lists_its_latest_releases_and_says_that_there_are_more(http):
     store(http, *(runs(f"1.{day}", day * DAY, day * DAY + 1) for day in range(-150, 0)))
     response = http.simulate_get("/v1/releases", params={"from": moment(-200 * DAY), "to": moment(0)}).json

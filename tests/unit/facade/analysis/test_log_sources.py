@@ -60,6 +60,7 @@ def test_a_source_for_which_nothing_better_exists_has_no_remedy(http, lines, lev
     assert (level_share, time_share, None) == (source["level_share"], source["time_share"], source["remedy"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("service", "lines", "kind", "name"),
     [

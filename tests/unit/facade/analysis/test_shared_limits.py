@@ -108,6 +108,7 @@ def test_a_scan_that_has_spent_its_time_on_one_service_goes_on_without_it(store,
     assert "billing" in services_of(get("patterns", **ERRORS))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("few_forms")
 def test_noisy_services_give_way_one_after_the_other(store, get):
     earlier_noise = noise("app", 50, start=10, words=WORDS[100:])

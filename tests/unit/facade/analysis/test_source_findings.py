@@ -29,6 +29,7 @@ def nextcloud_lines(*apps):
     return [json.dumps(record | {"app": app, "level": 3}) for app in apps]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("layout", "machine", "program"),
     [
@@ -105,6 +106,7 @@ def test_future_times_are_noticed_without_the_collector(http):
     assert "" == source["remedy"]["collector_config"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "layout",
     ["T:812 {:>7} <general>:", "T:812 {} <general>:", "W:3 ({})", "[D] ~ {} ~", "C | 7 | {:.3} |", "trace:a1 ~ {} ~"],
@@ -187,6 +189,7 @@ def test_a_search_for_such_a_program_gets_a_suggestion_that_finds_its_lines(http
     assert 2 == len(http.simulate_get("/v1/messages", params={"q": answer["suggestion"]}).json["messages"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("service", "log"),
     [("laravel", "storage/logs/laravel.log"), ("laravel", "storage/logs/laravel-{}.log"), ("prod", "var/log/prod.log")],
@@ -219,6 +222,7 @@ def test_the_name_of_a_single_site_is_optional(system):
     assert ("service", False) == (source["remedy"]["kind"], source["remedy"]["is_important"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("service", "paths", "names"),
     [

@@ -17,6 +17,7 @@ LAYOUTS = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", LAYOUTS)
 def test_one_old_line_with_an_unknown_level_is_named(http, name):
     layout, usual, unknown = LAYOUTS[name]

@@ -178,6 +178,7 @@ def found(http, query):
     return len(http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("text", "fields", "kind"), [case[:3] for case in CASES])
 def test_a_record_has_its_kind_and_a_filter_finds_it(http, log, text, fields, kind):
     key = classify_record.key_of(text, fields)
@@ -328,6 +329,7 @@ def test_a_row_without_details_neither_counts_nor_hides_the_rows_with_them(http,
     assert len(counts(http)) == 2
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("text", "fields", "kind", "earlier"), CASES)
 def test_a_mark_of_0_9_is_converted_or_says_that_it_matches_nothing(
     http, system, log, mark_in_0_9, text, fields, kind, earlier

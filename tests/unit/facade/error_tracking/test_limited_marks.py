@@ -41,6 +41,7 @@ def page(http):
     return http.simulate_get("/v1/error", params={"kind": KIND, "service": "shop"}).json
 
 
+@pytest.mark.sampled
 @pytest.mark.usefixtures("mixed_row")
 @pytest.mark.parametrize(
     ("state", "limits", "hidden"),
@@ -79,6 +80,7 @@ def trace(caller, message="no answer"):
 LONG_NAME = "compute_the_tax_" * 7
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("function", "by_query"), [("tax", False), (LONG_NAME, False), (LONG_NAME, True)])
 def test_a_mark_can_be_limited_to_a_caller(http, log, function, by_query):
     log(1, text=trace(function))

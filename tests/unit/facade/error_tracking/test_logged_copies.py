@@ -28,6 +28,7 @@ def test_a_copy_has_the_route_of_its_event(shop):
     assert shop.state() == "ignored"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("lag_s", "state"), [(-121, "back"), (-119, "resolved"), (119, "resolved"), (121, "back")])
 def test_a_line_has_the_release_of_an_event_within_two_minutes(shop, lag_s, state):
     shop.crash(-HOUR_S)
@@ -98,6 +99,7 @@ def test_a_line_follows_neither_another_line_nor_another_service(shop, other):
     assert shop.state() == "open"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("prefix", ["2027-01-04 13:35:26,291 ERROR shop.sync ", "ERROR:shop.sync:", "[error] "])
 def test_the_copy_of_a_template_may_have_the_prefix_of_its_logger(shop, prefix):
     for at_s in (-3 * HOUR_S, -2 * HOUR_S, -HOUR_S):
@@ -118,6 +120,7 @@ def in_go(message):
 IN_RUST = {names.PLATFORM: "native", names.FRAME: "orders.rs:price", names.STACKTRACE: "panic: sold out"}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("event", "line", "counts"),
     [
@@ -205,6 +208,7 @@ def test_the_access_line_of_a_crash_is_in_its_row_and_is_no_further_failure(shop
     assert shop.counts() == {}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "other_failure",
     [

@@ -35,6 +35,7 @@ def bug(number):
     return f"TypeError: no cart\n    at {word(number)} (/app/cart.js:3:43)"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("pause_s", "has_sdk_logs"), [(0.01, True), (7, False), (HOUR_S, False), (HOUR_S, True)])
 def test_a_crash_that_is_sent_and_logged_counts_once(shop, page, has_sdk_logs, pause_s):
     """A page reads two neighbours on each side, so it cannot see all of four crashes."""
@@ -80,6 +81,7 @@ def test_sampled_events_do_not_absorb_the_other_lines(shop, page):
     assert shop.rows()[0]["occurrences"] == page()["occurrences"] == 250
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("has_mark", [False, True])
 @pytest.mark.parametrize(("lost_events", "lost_lines"), [({0, 17}, ()), ((), {30, 49}), ({5, 17}, {30})])
 def test_a_row_and_its_page_agree_if_some_messages_are_lost(shop, page, has_mark, lost_events, lost_lines):
@@ -116,6 +118,7 @@ def test_a_copy_in_the_next_step_counts_with_its_event(shop, page):
     assert sum(trend["occurrences"]) == shop.rows()[0]["occurrences"] == 2
 
 
+@pytest.mark.slow
 def test_events_and_lines_at_different_times_are_different_failures(shop, page):
     for hour in (-9, -5, -1):
         shop.send(hour * HOUR_S)

@@ -92,6 +92,7 @@ WITH_EXCEPTION = {"state": "ignored", "except": ["disk empty"]}
 UNTIL_SURGE = {"state": "ignored", "until_surge": True}  # This one is stored in another topic.
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("first", "second"),
     [

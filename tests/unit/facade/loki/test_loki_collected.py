@@ -76,7 +76,7 @@ def test_the_collectors_label_wins_over_a_lines_own_field(http):
     assert get(http, "label/service_name/values")["data"] == ["cart"]
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("copies", [1, 16], ids=["one by one", "in columns"])
 def test_every_stage_reads_the_json_line(http, copies):
     objects = [

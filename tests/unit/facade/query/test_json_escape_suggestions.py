@@ -20,6 +20,7 @@ def ask(system, store, monkeypatch):
     return lambda route, q: http.simulate_get(f"/v1/{route}", params={"q": q}).json
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("typed", "meant", "matches", "is_run"),
     [

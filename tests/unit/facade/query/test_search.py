@@ -115,6 +115,7 @@ def test_a_hint_judges_the_whole_range_and_nothing_else(get):
     assert "field host" in get("messages", q="host=db", **{"from": last["time"]})["hint"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("q", "advice"),
     [

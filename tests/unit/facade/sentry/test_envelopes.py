@@ -349,6 +349,7 @@ def test_a_path_of_another_api_is_not_taken_for_one_of_sentrys(http):
     assert "did you mean /loki/api/v1/push" in http.simulate_post("/api/v1/push").json["detail"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_event_first", [True, False])
 @pytest.mark.parametrize(
     ("item", "kind"),
@@ -406,6 +407,7 @@ def test_an_event_that_is_not_stored_is_an_error_but_the_rest_is_stored(http, ds
     assert ["disk full"] == texts(http)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("coding", COMPRESSORS)
 @pytest.mark.parametrize("attachment", [bytes(600_000), NOISE], ids=["expanding", "large"])
 def test_an_attachment_over_the_size_limit_does_not_cost_the_event(system, coding, attachment):

@@ -247,6 +247,7 @@ def test_the_page_has_values_source_lines_variables_and_breadcrumbs(http, sent):
     assert "2023-11-14T22:13:20.500Z ui.click #pay x=3" in page["markdown"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "value",
     [

@@ -143,6 +143,7 @@ def test_a_bug_has_one_kind_in_all_builds_and_browsers(shop):
     assert "Error at cart.ts:total: declined" == kind_of(in_firefox)
 
 
+@pytest.mark.slow
 def test_the_kind_skips_what_is_not_the_application_whoever_has_called_it(shop):
     """Such a caller makes the nodes choose the frame again. The SDK wraps every click and every timer."""
     debug_ids = {"/a.js": shop.upload()}
@@ -197,6 +198,7 @@ def test_an_event_with_a_useless_map_is_stored_as_it_came(shop, mappings, note):
     assert note in page["notes"][0]
 
 
+@pytest.mark.slow
 def test_an_io_error_is_not_called_damage_and_is_soon_tried_again(shop, tmp_path, monkeypatch):
     debug_id = shop.upload()
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "absent"))
@@ -238,6 +240,7 @@ def test_a_large_event_stops_waiting_for_its_map_before_its_keys_queue_is_full(s
         assert READING in system.scheduler.wait(sending, 30)["msg"]
 
 
+@pytest.mark.slow
 def test_one_service_cannot_keep_the_host_loading_maps(shop, monkeypatch):
     monkeypatch.setattr(loaded_maps, "WORK_TIME", RateLimit(burst=1, interval_s=60))
     other = add_dsn(shop.http, "books", topic="web", origins=["https://shop.example"])

@@ -91,6 +91,7 @@ async def post_each_minute(world, texts):
         await sleep(60)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_people_hear_of_a_second_burst_even_if_the_end_of_the_first_was_refused():
     def refuse_ends(notification):
@@ -108,6 +109,7 @@ async def test_people_hear_of_a_second_burst_even_if_the_end_of_the_first_was_re
         assert ["firing", "firing"] == world.told("r")[""]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_people_get_no_repeat_when_missed_windows_and_their_end_are_made_together():
     async with AlertWorld(("c",)) as world:
@@ -123,6 +125,7 @@ async def test_people_get_no_repeat_when_missed_windows_and_their_end_are_made_t
         assert ["firing", "resolved"] == world.told("r")[""]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_people_get_no_repeat_when_an_edit_ends_one_alert_and_opens_the_next():
     async with AlertWorld(("c",)) as world:

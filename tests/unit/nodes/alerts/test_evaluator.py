@@ -516,6 +516,7 @@ async def test_a_dead_host_fires_until_all_its_lines_are_erased(age_ms, table_s)
     assert not any("private" in message.msg for message in world.logs["c"].between(internal=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "remind", "expected"),
     [

@@ -76,6 +76,7 @@ async def add_new_errors(world, **changes):
     await sleep(5)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("by", "invents"),
     [(BY_SERVICE, True), (BY_SERVICE, False), (["@host"], True), ([], False)],
@@ -262,6 +263,7 @@ async def test_a_long_queue_merges_only_the_new_kinds_of_the_service_that_has_fi
         assert len(world.receivers.received["ops"]) <= 14
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("modules", "limit", "query", "members"),
     [

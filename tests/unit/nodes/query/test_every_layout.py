@@ -152,6 +152,7 @@ def test_unsealed_rows_have_the_matches():
         )
 
 
+@pytest.mark.sampled
 async def test_a_file_has_the_matches(sealed):
     for query, search in SEARCHES.items():
         page = await sealed.scan(Read(after="", limit=100, search=search))

@@ -13,7 +13,6 @@ from nodes.storage.arrow_batch_exports import JoinedBatch
 from nodes.storage.search_index_exports import FIELD, MINUTE_MS
 from nodes.storage.value_types import ABOVE_ALL
 from tests.support.nodes.shortcuts import switched_off
-from tests.support.selection.cases import quick_only
 from tests.support.storage.damage import flipped
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of
 
@@ -93,7 +92,8 @@ def meaning_of(reply):
     return reply.steps, summaries, [(exponent, sorted(cells)) for exponent, cells in reply.histograms]
 
 
-@pytest.mark.parametrize("seed", quick_only([0], range(4)))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
 async def test_joined_parts_change_no_answer(seed):
     rng = random.Random(seed)
     node, _ = await large_segment(rng)

@@ -108,6 +108,7 @@ def test_the_kind_of_an_erased_line_is_not_carried_over():
         assert "swordfish" not in str(stored_groups(log))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("place", [stored_format.GROUPS, stored_format.CODES, "the trailer"])
 def test_a_merge_replaces_a_damaged_index(place):
     with empty_log() as log:

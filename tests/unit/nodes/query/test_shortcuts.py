@@ -20,7 +20,6 @@ from tests.support.nodes.shortcuts import (
     random_log,
     switched_off,
 )
-from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import message
 
 SEEDS = range(int(os.environ.get("SHORTCUT_SEEDS", "2")))
@@ -60,7 +59,8 @@ QUESTIONS = [
 ]
 
 
-@pytest.mark.parametrize("seed", quick_only([0], SEEDS))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
 def test_each_shortcut_is_taken_and_changes_no_answer(seed):
     with random_log(seed) as log:
         log.fill()

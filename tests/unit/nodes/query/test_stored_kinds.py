@@ -46,7 +46,6 @@ from tests.support.nodes.stored_kinds import (
     seal_fields,
     stored_groups,
 )
-from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import message
 
 SEEDS = range(int(os.environ.get("SHORTCUT_SEEDS", "4")))
@@ -96,7 +95,8 @@ FURTHER_QUESTIONS = [
 ]
 
 
-@pytest.mark.parametrize("seed", quick_only([0], SEEDS))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
 def test_stored_kinds_change_no_answer(seed, monkeypatch):
     monkeypatch.setattr(precompute_for_index, "GRAINS", [([30, 5, 180, 1][seed % 4], 0)])
     monkeypatch.setattr(kind_cells, "FEW_ROWS", 5)
@@ -455,6 +455,7 @@ def test_changes_can_name_many_or_long_services_that_have_durations_in_texts():
         assert len(decoded_plan(request.plan).stages[0].aggregates) == 1 + 4 * MAX_SOURCES
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("step_s", "old", "new", "is_taken"),
     [

@@ -31,6 +31,7 @@ async def sealed(sizes, *, rows=1_000, topic="app", is_ordered=True):
     return journal, [entry.id for entry in entries]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("sizes", "rows", "is_ordered"),
     [

@@ -81,6 +81,7 @@ def test_a_line_a_second_adds_a_few_hundred_bytes_to_the_state(machine):
     assert changed[0][1] < 8 * 400
 
 
+@pytest.mark.slow
 def test_many_active_files_add_little_more_than_their_new_lines_to_the_state(machine):
     """2 GB a day are 460 bytes for each of 50 lines a second, and a checkpoint adds about half to what is appended."""
     chance = random.Random(1)

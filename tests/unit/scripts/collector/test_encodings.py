@@ -31,6 +31,7 @@ def test_lines_in_a_named_encoding_are_found_by_their_words(host, encoding, text
     assert None is listed(host.machine.http)[0]["remedy"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.parametrize("count", [1, 60])
 def test_sources_names_the_setting_until_it_is_used(host, layout, count):  # noqa: F811

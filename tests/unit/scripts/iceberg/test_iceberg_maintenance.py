@@ -221,6 +221,7 @@ def test_a_rollback_is_a_gap_only_if_it_has_left_a_snapshot_that_is_gone(lake, c
     assert [snapshots[text] for text in logged] == [entry.snapshot_id for entry in lake.table().history()[:-1]]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("settings", "expected"),
     [

@@ -37,6 +37,7 @@ def expire_until(host, entry):
     host.work(step)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("case", ["plain", "damaged database", "archive", "newer archive"])
 def test_the_messages_and_the_removals_of_both_sides_hold(host, case):
     if "archive" in case:

@@ -344,6 +344,7 @@ def test_markdown_says_how_a_mark_is_limited(http, log):
     assert "resolved in the next release for `staging`" in page(http, kind=KIND)["markdown"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "markup", ["<b>X9</b> ![X9](http://a)", "`X9", "\n```\n# X9\n````\nX9`", "\r~~~\r\r# X9\x1b[2J"]
 )

@@ -386,6 +386,7 @@ def test_send_learns_the_setting_from_the_server(system):
     assert not Doors(system, NO_GUESSES).http.simulate_get("/v1/formats").json["detect_formats"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("route", ROUTES)
 def test_without_detection_no_format_is_guessed(system, route):
     for name in ("haproxy", "nginx-error", "gin", "gitea", "nextcloud"):

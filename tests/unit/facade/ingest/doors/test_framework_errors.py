@@ -120,6 +120,7 @@ def test_a_failure_is_one_error_with_its_exception(system, name, copies):
     assert expected_frame in (..., frame)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", [name for name in FAILURES if "Sidekiq" in name])
 def test_a_failed_job_in_a_container_is_one_error(system, name):
     text, expected_type, expected_frame = FAILURES[name]

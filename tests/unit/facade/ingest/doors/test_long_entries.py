@@ -86,6 +86,7 @@ def test_every_door_stores_the_whole_line_as_one_error(http, door):
     assert texts(http)[:1] == texts(http, ERRORS)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("door", [name for name in DOORS if name != "collector"])
 def test_the_reply_says_what_is_cut_beyond_the_limit(http, door):
     response = send(http, DOORS[door](HUGE))
@@ -135,6 +136,7 @@ def test_masks_and_drops_see_the_whole_record(system):
     assert [] == texts(http, "row OR 4111 OR 2222")
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("door", ["upload", "collector", "OTLP", "field"])
 def test_a_stack_overflow_is_one_error_whose_page_has_the_whole_trace(http, door):
     doors = DOORS | {"field": lambda text: ship({"msg": "failed", "level": "error", "status": 500, "stack": text})}
@@ -185,6 +187,7 @@ def test_a_retry_stores_the_missing_parts():
     system.scheduler.close()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("index", range(3))
 @pytest.mark.parametrize("by_list", [False, True])
 def test_an_erasure_by_id_takes_all_parts_and_spares_an_equal_entry(http, index, by_list):
@@ -200,6 +203,7 @@ def test_an_erasure_by_id_takes_all_parts_and_spares_an_equal_entry(http, index,
     assert before[:3] + before[6:] == [message["id"] for message in found(http)]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "is_erased"),
     [
@@ -238,6 +242,7 @@ def test_at_most_counts_all_parts(http):
     assert 3 == len(found(http))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "parts"),
     [

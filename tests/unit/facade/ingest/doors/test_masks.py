@@ -213,6 +213,7 @@ def test_the_rest_of_a_value_that_fills_a_chunk_of_the_collector_is_not_stored(s
     assert "next" == stored(http)[-1]["msg"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "secret",
     [

@@ -115,6 +115,7 @@ def test_every_builtin_format_is_read_alike(seed, models, stride):
         assert_read_alike(lines, chance.choice((service, service, "shop")), catalog, chance.choice((100, 100, 12)))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("models", [6, pytest.param(100, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("name", USERS_FORMATS)
 def test_the_formats_of_users_are_read_alike(name, models):

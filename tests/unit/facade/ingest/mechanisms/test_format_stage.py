@@ -75,6 +75,7 @@ def after_stage(catalog, name, message):
     return MessageRow(stored).run(parse(f"> | format {name}", formats=catalog).stages)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("routes", "detects"),
     [

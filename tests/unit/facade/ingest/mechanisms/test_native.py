@@ -76,6 +76,7 @@ def test_a_record_of_a_batch_is_read_as_it_is_alone(member_names):
 ODD_VALUES = ["", "é\n", "a b", "\ud800", "x" * 70_000, None, 0, 1e30, 1e-7, 1.5, True, 10**30, [], [1], {}, {"": 1}]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("member_names", [None, MemberNames("msg", key_field="key")])
 @pytest.mark.parametrize(
     "member",

@@ -92,6 +92,7 @@ def test_json_after_a_bar_is_parsed(http):
     assert ("refused", "error") in posted(http, "/v1/ingest", as_file([BAR + line]))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("wrapped", [str, docker_line, lambda line: f"{TIME} stderr F {line}"])
 def test_each_line_is_stored_once_wherever_the_chunks_end(http, wrapped):
     chance = random.Random(1)

@@ -105,6 +105,7 @@ def in_wrapper(wrapper, line):
     ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("door", [upload, collect, push])
 @pytest.mark.parametrize("wrapper", ["plain", "json"])
 def test_no_secret_is_left_in_a_parsed_batch_and_each_record_keeps_its_time_level_and_service(log, door, wrapper):

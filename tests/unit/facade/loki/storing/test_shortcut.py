@@ -64,6 +64,7 @@ def stored(body, limits=None, **options):
     return [(message.id[:18], message.msg, message.fields) for message in messages]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 10), marks=pytest.mark.slow)])
 def test_the_shortcut_stores_the_same_bytes_as_the_general_steps(monkeypatch, seeds):
     for seed in seeds:

@@ -213,6 +213,7 @@ def tight(monkeypatch):
     monkeypatch.setattr(cleanup, "LEAST_EXTRA_BYTES", 250_000)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("tight")
 def test_uploads_wait_for_the_cleanup_which_spares_an_unfinished_upload(system, http):
     unfinished = bundle({ID: MAP})

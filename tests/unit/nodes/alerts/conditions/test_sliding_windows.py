@@ -62,6 +62,7 @@ async def test_a_blip_across_the_edge_of_a_period_does_not_satisfy_for():
     assert await notifications({19: 30, 20: 30}, lasting="2s") == []
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_count_near_the_threshold_does_not_flap():
     assert await notifications({10: 1, 12: 1, 15: 9, 21: 1, 23: 1}) == [FIRING, RESOLVED]
@@ -84,6 +85,7 @@ async def test_a_late_record_that_lengthens_a_finished_burst_does_not_report_it_
     assert run.sent == sent
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("handover", [upgrade, take_over])
 @pytest.mark.parametrize("at_s", [16, pytest.param(23, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("case", CASES)

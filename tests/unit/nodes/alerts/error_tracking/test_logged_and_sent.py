@@ -47,6 +47,7 @@ def environments(world):
     return [notification.group[1] for notification in sent.values()]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("first", "second", "pause_s", "reported"),
     [(log, send, 0, "staging"), (send, log, 8, "staging"), (log, send, 8, None), (send_log, log, 0, "staging")],
@@ -81,6 +82,7 @@ async def test_a_failed_request_is_reported_only_if_its_crash_does_not_explain_i
         assert notifications == len(environments(world))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause_s", [30, 2.1 * WINDOW_MS / 1_000])
 @in_virtual_time
 async def test_an_outage_is_new_although_its_route_has_crashed_before(pause_s):
@@ -152,6 +154,7 @@ async def test_a_copy_does_not_bring_back_what_is_resolved_in_the_next_release(e
         assert ["production"] == environments(world)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("by", [RULE["by"], ["@service"]], ids=str)
 @pytest.mark.parametrize(("members", "failures"), [({}, 5), ({"releases": ["1.0"]}, 3)], ids=str)
 @in_virtual_time
