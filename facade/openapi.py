@@ -39,7 +39,7 @@ class Problem(Advised, frozen=True):
     type: Annotated[str, Meta(description="URI of the error type; `about:blank` if the HTTP status is enough")]
     title: Annotated[str, Meta(description="Reason phrase of the HTTP status")]
     status: Annotated[int | Literal["failure"], Meta(description="The HTTP status; `failure` from `/facade`")]
-    message: Annotated[str, Meta(description="The same as `detail`")]
+    message: Annotated[str, Meta(description="The same as `detail`, which `/facade` lacks")]
     request_id: Annotated[str, Meta(description="Identifies the request in the logs")]
     traceparent: Annotated[str, Meta(description="Trace of the request (W3C Trace Context)")]
     detail: Annotated[str, Meta(description="One sentence: what is wrong, and what is allowed")] | UnsetType = UNSET

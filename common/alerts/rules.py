@@ -184,7 +184,8 @@ def first_absence_ms(rule: Rule, start_ms: int) -> int:
 class OriginalSearch(Struct, frozen=True):
     """The search and the plan of a rule as they are stored, if reading the rule has converted them.
 
-    The rule's stored state is tied to this spelling, so a copy of the entry keeps it. Another would restart the rule.
+    The rule's stored state is tied to this spelling, so a copy of the entry keeps it. A different one would count as an
+    edit, and restart the rule.
 
     Attributes:
         has_new_meaning: the query meant something else when it was stored.
@@ -212,7 +213,7 @@ class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
         removed_topics: in a removal, the topics of the rule. They decide who may learn of the removal.
         hosts: for a status rule, the cluster's hosts when the rule was stored. Only other hosts count as new.
         original: see OriginalSearch. Reading the entry sets it.
-        knew_texts: its rule for new kinds once told errors apart by their text. Reading the entry sets it.
+        knew_texts: its rule was stored without `per_kind`, so it may know errors by their text. Reading sets it.
     """
 
     name: RuleName

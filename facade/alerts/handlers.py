@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from common import ids
 from common.alerts.evaluator_protocol import AlertReport
 from common.alerts.group_mutes import GroupTable, muted_until_ms
-from common.alerts.migrations.earlier_rules import as_replacement
 from common.alerts.rule_encoding import RULES
 from common.alerts.rule_table import RuleTable
 from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
@@ -146,7 +145,7 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     old = stored.entries.get(name)
 
     # If the query is the same, keep its stored encoding, so that an upgrade does not make the rule look changed.
-    rule = as_replacement(rule, old)
+    rule = entries.as_replacement(rule, old)
 
     change = _classify_change(request, name, rule, stored)
     if not (old and old.rule and old.rule.query == rule.query):  # The other settings of a stored rule stay editable.
@@ -294,7 +293,7 @@ def _survey(services: AlertServices, request: falcon.Request, rule: Rule) -> Ale
 
     # Build the entry that saving would store, because it tells since when the rule would watch. Its position in the log
     # does not matter here, and is "".
-    entry = entries.with_rule(old, as_replacement(rule, old), new_version(old), "", ids.now_ms())
+    entry = entries.with_rule(old, entries.as_replacement(rule, old), new_version(old), "", ids.now_ms())
     report = evaluator_client.report(services.client, rule.name) if old else None
     return _senders(services, request, entry, rule, stored, report=report).survey()
 

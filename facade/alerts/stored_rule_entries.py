@@ -2,8 +2,23 @@
 
 from msgspec.structs import replace
 
+from common.alerts.migrations.earlier_rules import upgraded_rule
 from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import new_version, next_version
+from common.query.protocol.search import staged_of
+
+
+def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
+    """Prepare a user's rule for the comparison with the entry `old`, which it would replace.
+
+    If the query is unchanged, the rule gets the search of `old`, which an earlier release may have encoded differently.
+    """
+    rule = upgraded_rule(rule)
+    if old is None or old.rule is None or old.has_new_meaning:  # Saving it stores that meaning.
+        return rule
+    if old.rule.query == rule.query and staged_of(old.rule.search) == staged_of(rule.search):
+        return replace(rule, search=old.rule.search)
+    return rule
 
 
 def with_rule(old: RuleEntry | None, rule: Rule, version: str, position: str, now_ms: int) -> RuleEntry:

@@ -39,6 +39,7 @@ class MatchHandler:
 
 
 def _with_details_confirmed(watch: Watch, result: Watched) -> Watched:
+    """An evaluator of the previous release classifies a kind again unless its tally has `has_details`."""
     if not watch.knows_details:
         return result
     return replace(result, tallies=tuple(replace(tally, has_details=True) for tally in result.tallies))

@@ -22,8 +22,8 @@ class _StoredState(ConditionState, omit_defaults=True):
     """A state as it is stored.
 
     Attributes:
-        sliding: for a rule that `slides_by_default`. Its times take precedence over those in the other members. A state
-            without it counts as one of fixed windows.
+        sliding: for a rule that `slides_by_default`. Its times take precedence, because the previous release rounds
+            those in the other members. A state without it counts as one of fixed windows.
     """
 
     sliding: _SlidingSteps | None = None
@@ -37,14 +37,16 @@ def encoded_state(state: ConditionState, rule: Rule) -> bytes:
     return msgspec.json.encode(_StoredState(**asdict(state), sliding=steps))
 
 
-def decoded_state(stored: Raw) -> ConditionState:
+def decoded_state(stored: Raw) -> _StoredState:
     """Decode a state, to inspect its groups. A condition continues from the result of `state_to_continue`."""
-    return _decoded(stored)
+    state = msgspec.json.decode(stored, type=_StoredState)
+    stored_states.upgrade_groups(state)
+    return state
 
 
 def state_to_continue(stored: Raw, entry: RuleEntry, rule: Rule) -> ConditionState:
     """Decode the state from which a rule continues."""
-    members = asdict(_decoded(stored))
+    members = asdict(decoded_state(stored))
     steps = members.pop("sliding")
     state = ConditionState(**members)
     if steps is None:
@@ -55,10 +57,4 @@ def state_to_continue(stored: Raw, entry: RuleEntry, rule: Rule) -> ConditionSta
     state.windows.stale = steps.stale
     for group, times in zip(state.groups, steps.groups, strict=True):
         group.since_ms, group.bursts, group.unfinished = times
-    return state
-
-
-def _decoded(stored: Raw) -> _StoredState:
-    state = msgspec.json.decode(stored, type=_StoredState)
-    stored_states.upgrade_groups(state)
     return state

@@ -43,8 +43,8 @@ def delete(state: State, stream_id: str) -> None:
 def for_handover(members: dict[str, Any]) -> dict[str, Any]:
     """Return the members of a stream for a handover file.
 
-    The preamble stands inside `cut`, which is not needed there. A collector of the previous release, which may still be
-    running, looks for it nowhere else.
+    The preamble is stored in the member `cut`, because a collector of the previous release reads it there. A handover
+    does not otherwise use `cut`.
     """
     saved = dict(members)
     saved["cut"] = {"preamble": saved.pop("preamble")}

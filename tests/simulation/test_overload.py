@@ -15,7 +15,7 @@ from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation import mutants, overload
 from tests.support.simulation.steps import A, B, C, started
 
-# Each has the scripted fault, the kind of slowness and the `min_in_sync` of other seeds.
+# These seeds are left out, because each repeats the fault, the slowness and the `min_in_sync` of another seed.
 ALIKE_SEEDS = (7, 18, 19, 27, 30, 31, 32)
 
 

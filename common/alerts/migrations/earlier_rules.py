@@ -73,19 +73,6 @@ def upgraded_rule(rule: Rule) -> Rule:
     return upgraded
 
 
-def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
-    """Prepare a user's rule for the comparison with the entry `old`, which it would replace.
-
-    If the query is unchanged, the rule gets the search of `old`, which an earlier release may have encoded differently.
-    """
-    rule = upgraded_rule(rule)
-    if old is None or old.rule is None or old.has_new_meaning:  # Saving it stores that meaning.
-        return rule
-    if old.rule.query == rule.query and staged_of(old.rule.search) == staged_of(rule.search):
-        return replace(rule, search=old.rule.search)
-    return rule
-
-
 def _upgraded(rule: Rule) -> tuple[Rule, bool]:
     """Return a rule in today's form, and whether its query meant something else when it was stored."""
     with contextlib.suppress(InvalidMessageError):
@@ -97,16 +84,15 @@ def _upgraded(rule: Rule) -> tuple[Rule, bool]:
         with contextlib.suppress(RequestError):
             rule = replace(rule, plan=encoded_plan(parse_table(rule.query, has_topics=True).plan))
 
-    reparsed = None
+    is_meaning_new = False
     with contextlib.suppress(InvalidMessageError):
-        reparsed = _in_todays_grammar(rule)
-    rule = reparsed or rule
+        rule, is_meaning_new = _in_todays_grammar(rule)
 
     # The default fits only if the user has changed nothing but the threshold, which comes after `where`.
     known = _SETUP_TITLES.get(rule.name)
     if known and not rule.title and known.kind is rule.kind and known.query == rule.query.partition(" | where ")[0]:
         rule = replace(rule, default_title=known.title)
-    return rule, reparsed is not None
+    return rule, is_meaning_new
 
 
 @functools.lru_cache(maxsize=_CACHED_VERSIONS)
@@ -120,13 +106,13 @@ def _with_earlier_numbers(rule: Rule) -> Rule:
 
 
 @functools.lru_cache(maxsize=_CACHED_VERSIONS)
-def _in_todays_grammar(rule: Rule) -> Rule | None:
-    """Give a rule the meaning that its query has today, or return None if it has that already.
+def _in_todays_grammar(rule: Rule) -> tuple[Rule, bool]:
+    """Give a rule the meaning that its query has today, and say whether that differs from the stored one.
 
     If the query is no longer valid, the rule keeps the stored meaning.
     """
     if not has_new_meaning(rule.query):
-        return None
+        return rule, False
     stored_terms = _terms_of(rule.search, rule.plan)
     has_topics = all(term.subject != "@topic" for term in stored_terms)  # Otherwise that was stored as a field.
     try:
@@ -136,13 +122,13 @@ def _in_todays_grammar(rule: Rule) -> Rule | None:
         else:
             parsed, plan = parse(rule.query, has_topics=has_topics), ""
     except RequestError:
-        return rule
+        return rule, True
     search = encoded_search(_with_stored_formats(parsed, rule) if isinstance(parsed, StagedQuery) else parsed)
 
     # Each change of the grammar has made words into something else. So a rule that lacks none was stored since.
     if stored_terms <= _terms_of(search, plan):
-        return None
-    return replace(rule, search=search, plan=plan)
+        return rule, False
+    return replace(rule, search=search, plan=plan), True
 
 
 def _terms_of(search: Search, plan: str) -> set[Term]:

@@ -21,7 +21,7 @@ class MuteRepair:
             self._complete[entry.name] = entry
 
     def repaired(self, last: RuleEntry) -> RuleEntry | None:
-        """Return the last entry of a rule with its options restored, or None if it is no such mute."""
+        """Return the last entry of a rule with its options restored, or None if it is not such a mute."""
         complete = self._complete.get(last.name)
         if complete and last.version > complete.version and _legacy_fields(last) == _legacy_fields(complete):
             return replace(complete, version=last.version, muted_until_ms=last.muted_until_ms, muted_by="")

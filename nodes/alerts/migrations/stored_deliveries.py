@@ -39,7 +39,10 @@ def upgrade_delivery(delivery: StoredDelivery, rule: Rule | None, *, is_for_page
 
 
 def _with_headlines(digest: Notification) -> Notification:
-    """Shorten the titles of a digest's rows. Up to release 0.10.0, they could be whole lines, with time and level."""
+    """Shorten the titles of a digest's rows. Up to release 0.10.0, they could be whole lines, with time and level.
+
+    A stored digest does not say which release has made it, so this applies to all. A headline usually stays the same.
+    """
     values = dict(digest.values)
     for name in values.keys() - {DIGEST_NOTES}:
         row = msgspec.json.decode(str(values[name]), type=DigestRow)

@@ -44,7 +44,7 @@ def test_a_position_has_what_came_since_whatever_its_time(embedded_cluster, clie
     list(client.store([b'{"_msg":"dated back","_time":"2020-01-01T00:00:00Z"}\n'], are_records=True))
     fill(embedded_cluster, many := [f"line {number}" for number in range(2_500)])
     page = client.page_since(begin, {"limit": "2"})
-    with streamed(embedded_cluster, f"since={begin}", Accept="application/x-ndjson") as response:
+    with streamed(embedded_cluster, f"position={begin}", Accept="application/x-ndjson") as response:
         lines = objects(response.read())
 
     assert {*texts(lines)} == {message.text for message in client.read(position=begin)}
@@ -82,7 +82,7 @@ def test_a_follower_misses_nothing_when_nodes_die_and_its_facade_restarts(embedd
     restore(embedded_cluster)
     client.send("after")
     headers = {"Accept": "text/event-stream", "Last-Event-ID": first.position}
-    with streamed(embedded_cluster, "since=now", **headers) as response:
+    with streamed(embedded_cluster, "position=now", **headers) as response:
         again = next(json.loads(line[6:]) for line in iter(response.readline, b"") if line.startswith(b"data: "))
 
     assert "before" == first.text
@@ -94,7 +94,7 @@ def test_a_follower_misses_nothing_when_nodes_die_and_its_facade_restarts(embedd
 
 @pytest.mark.parametrize(
     ("position", "query", "cure"),
-    [("1h", {}, "from=1h"), ("", {"wait": "61"}, "wait=10"), ("", {"order": "desc"}, "since, limit, wait")],
+    [("1h", {}, "from=1h"), ("", {"wait": "61"}, "wait=10"), ("", {"order": "desc"}, "position, limit, wait")],
 )
 def test_a_wrong_query_is_told_what_is_right(client, position, query, cure):
     """It is 400."""

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from common.alerts import title_templates
 from common.alerts.daily_digest_rows import DigestRow, notes_of, rows_of, with_rows
-from common.alerts.migrations.earlier_rules import as_replacement
 from common.alerts.notifications import Occasion
 from common.alerts.rule_encoding import RULES
 from common.alerts.rule_table import RuleTable
@@ -17,7 +16,7 @@ from common.protocol.log_message import Message
 from common.protocol.search import Search
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
-from facade.alerts.stored_rule_entries import with_rule
+from facade.alerts.stored_rule_entries import as_replacement, with_rule
 from nodes.alerts.conditions.state import condition_id
 from nodes.alerts.delivery_record import FAILED_MS
 from nodes.alerts.migrations.stored_deliveries import upgrade_delivery

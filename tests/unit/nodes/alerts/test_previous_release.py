@@ -42,6 +42,8 @@ def test_a_rollback_and_an_upgrade_restart_no_rule_repeat_no_notification_and_lo
     assert VERSION != second["version"]
     assert {} == first["errors"] | second["errors"] | third["errors"]
     assert sorted(RULES) == sorted(second["continued"]) == sorted(third["rules"])
+    # The previous release stores the state of a digest under another id.
+    assert sorted(RULES.keys() - {"digest"}) == sorted(set(third["continued"]) - {"digest"})
     for name, rule in third["rules"].items():
         assert rule.items() <= second["rules"][name].items()
     assert "per_kind" in second["rules"]["kinds"]["stored_flags"]

@@ -55,7 +55,7 @@ def one_and_others(route):
 
 
 def share_of(routes, name, example):
-    """All routes for the first example of a format and for one of several lines. The others take turns on a third."""
+    """All routes for the first example of a format and for one of several lines. Each other one gets a third."""
     number = builtins()[name].examples.index(example)
     if number == 0 or "\n" in example.text or len(routes) == 1:
         return routes
