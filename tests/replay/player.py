@@ -92,20 +92,13 @@ class Player:
         """Run the cluster during the block. It and the commands use the programs of `checkout`."""
         self._checkout = checkout
         self._environ["PYTHONPATH"] = str(checkout)
-        is_today = checkout == ROOT  # its launcher runs in this process
-        path = self._folder / "config.toml"
-        with up_until_killed(ForkedCluster(path, environ=self._environ)) if is_today else self._launched(), self._pool:
+        prefix = () if checkout == ROOT else ("env", f"--chdir={checkout}")
+        cluster = ForkedCluster(self._folder / "config.toml", environ=self._environ, within=lambda _spec: prefix)
+        with up_until_killed(cluster), self._pool:
             eventually(self._has_full_status, timeout_s=TIMEOUT_S, pause=lambda: time.sleep(POLL_S))
             yield
-
-    @contextlib.contextmanager
-    def _launched(self):
-        try:
-            code, output, errors = self._run_python(["-m", "scripts.cluster", "up"])
-            assert code == 0, output + errors
-            yield
-        finally:
-            self._run_python(["-m", "scripts.cluster", "down"])
+            if checkout != ROOT:
+                cluster.down()  # as before an upgrade
 
     def answer(self, case):
         """The masked answer to a case. Unless it is a GET, that includes what it has stored and erased."""
@@ -168,7 +161,7 @@ class Player:
         if self._checkout == ROOT and not stdin and command in _CLIENT_COMMANDS:
             code, output = self._run_client(arguments)
         else:
-            code, output, _ = self._run_python(["-m", "scripts.cli", *arguments], stdin)
+            code, output = self._run_program(arguments, stdin)
         return {"exit": code, **parsed(output.replace(str(self._folder), "<folder>"), case.only)}
 
     def _run_client(self, arguments):
@@ -178,11 +171,12 @@ class Player:
             raise ended.exception
         return ended.exit_code, ended.stdout_bytes.decode()
 
-    def _run_python(self, arguments, stdin=""):
+    def _run_program(self, arguments, stdin):
         options = {"cwd": self._folder, "env": self._environ, "capture_output": True, "timeout": TIMEOUT_S}
-        ended = subprocess.run([sys.executable, *arguments], input=stdin.encode(), check=False, **options)
+        command = [sys.executable, "-m", "scripts.cli", *arguments]
+        ended = subprocess.run(command, input=stdin.encode(), check=False, **options)
         sys.stderr.write(ended.stderr.decode())  # pytest shows it with a failure
-        return ended.returncode, ended.stdout.decode(), ended.stderr.decode()
+        return ended.returncode, ended.stdout.decode()
 
     def _changes(self):
         """The messages that were stored, and the texts that were erased, since the last call."""

@@ -13,10 +13,10 @@ from tests.support.versions import PREVIOUS, RELEASES, newest_changes
 # The changelog names a case as in `<!-- replay: errors/marks errors/open -->`.
 INTENDED = set(" ".join(re.findall(r"<!--\s*replay:(.*?)-->", newest_changes(), re.DOTALL)).split())
 UPGRADES = {
-    "rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
+    "rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0"],
     "collected": ["0.4.0", "0.6.0", "0.9.0", "0.10.0"],
     "logql": ["0.5.0"],
-    "errors": ["0.9.0"],
+    "errors": ["0.9.0", "0.10.0", "0.11.0"],
 }
 
 
