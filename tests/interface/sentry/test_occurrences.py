@@ -48,8 +48,7 @@ def test_each_crash_counts_once(host, chat, tmp_path, service, arguments, sender
     dsn = threefold(host, "dsn", "add", service).strip()
     environ = {"PATH": os.environ["PATH"], "SENTRY_DSN": dsn, "SENTRY_RELEASE": "1.0"}
     subprocess.run([sys.executable, JOB, log, str(CRASHES), *arguments], env=environ, check=True, timeout=120)
-    collect = commands.command(host, "collect", "--once", "--state", tmp_path / "state", f"--field=service={service}")
-    subprocess.run([*collect, log], check=True, timeout=120)
+    threefold(host, "collect", "--once", "--state", tmp_path / "state", f"--field=service={service}", log)
 
     search = f"@service={service}"
     (row,) = json.loads(threefold(host, "errors", search, "--sort", "users", "-o", "json"))["patterns"]

@@ -39,8 +39,7 @@ def test_an_error_that_is_resolved_from_the_chat_is_silent_until_a_release_break
         def visit(release, **environ):
             environ |= {"PATH": os.environ["PATH"], "SENTRY_DSN": dsn, "SENTRY_RELEASE": release}
             subprocess.run([sys.executable, WEBSITE, log, "coffee"], env=environ, check=True, timeout=120)
-            collect = commands.command(host, "collect", "--once", "--state", tmp_path / "state", "--field=service=shop")
-            subprocess.run([*collect, log], check=True, timeout=120)
+            threefold("collect", "--once", "--state", tmp_path / "state", "--field=service=shop", log)
 
         def reports():
             """Return the shop's notifications, once the rule has reported a later error of another service."""
