@@ -11,6 +11,19 @@ from playwright.sync_api import expect, sync_playwright
 
 CHROMIUM = "chromium-headless-shell"  # that of Debian; a tab costs half the CPU time of one in the full browser
 OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"]
+# A new tab has no session storage. It drops what earlier tabs have stored, and dismisses the pointer to the sources.
+RESET_STORAGE = """if (origin !== "null" && !sessionStorage.getItem("is-reset")) {
+    sessionStorage.setItem("is-reset", "1");
+    localStorage.clear();
+    localStorage.setItem("threefold-sources-dismissed", "1");
+}"""
+# Only the ids leave the browser: Playwright takes longer to copy the whole report than axe to make it.
+SERIOUS_VIOLATIONS = """async (options) => {
+    const mild = axe._audit.rules.filter((rule) => ["minor", "moderate"].includes(rule.impact));
+    const rules = Object.fromEntries(mild.map((rule) => [rule.id, { enabled: false }]));
+    const report = await axe.run({ ...options, rules, resultTypes: ["violations"] });
+    return report.violations.map((rule) => rule.id);
+}"""
 
 expect.set_options(timeout=60_000)  # on a busy machine, a fenced node may be kept out for 16 s before it joins
 
@@ -18,10 +31,21 @@ expect.set_options(timeout=60_000)  # on a busy machine, a fenced node may be ke
 @contextlib.contextmanager
 def chromium(*options):
     """Chromium without a window, with further options of its command line."""
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which(CHROMIUM), args=[*OPTIONS, *options])
+    with sync_playwright() as playwright, launch(playwright.chromium, *options) as browser:
         yield browser
-        browser.close()
+
+
+def launch(browser_type, *options):
+    """The same for a Playwright that runs already. A thread can have only one."""
+    return browser_type.launch(executable_path=shutil.which(CHROMIUM), args=[*OPTIONS, *options])
+
+
+def new_context(browser, **options):
+    """A browser context in which each new tab starts with an empty storage; `options` are those of Playwright."""
+    context = browser.new_context(**options)
+    context.set_default_timeout(60_000)  # Clicks get the same timeout as `expect`.
+    context.add_init_script(RESET_STORAGE)
+    return context
 
 
 def url(cluster, path="/", **place):
@@ -82,13 +106,9 @@ def errors_of(page):
 def violations(page, *, only=None):
     """The accessibility rules of axe that the page violates seriously; `only` selects rules."""
     if not page.evaluate("'axe' in window"):
-        page.evaluate(AXE_SCRIPT + ";undefined")
-    # Only the ids leave the browser: Playwright takes longer to copy the whole report than axe to make it.
-    return page.evaluate(
-        """async options => (await axe.run(options)).violations
-            .filter(rule => ["serious", "critical"].includes(rule.impact)).map(rule => rule.id)""",
-        {"resultTypes": ["violations"]} | ({"runOnly": only} if only else {}),
-    )
+        # Unlike `page.evaluate`, this lets Chromium reuse the script that it has compiled for an earlier tab.
+        page.context.new_cdp_session(page).send("Runtime.evaluate", {"expression": AXE_SCRIPT + ";undefined"})
+    return page.evaluate(SERIOUS_VIOLATIONS, {"runOnly": only} if only else {})
 
 
 def assert_fits(page):

@@ -16,17 +16,40 @@ def shared_host(tmp_path_factory):
 def browser():
     from tests.support.page import chromium  # noqa: PLC0415 (`make test` loads this file without Playwright)
 
-    with chromium() as browser:
+    with chromium("--renderer-process-limit=1") as browser:  # All tabs of a context share one process.
         yield browser
 
 
+@pytest.fixture(scope="package")
+def shared_context(browser):
+    """Keeps the page's files and their compiled scripts from one test to the next."""
+    from tests.support.page import new_context  # noqa: PLC0415 (as above)
+
+    with new_context(browser) as context:
+        yield context
+
+
 @pytest.fixture
-def page(browser):
+def private_context(browser):
+    """A test uses this fixture if it needs an empty cache, or changes the clock, which belongs to the whole context."""
+    from tests.support.page import new_context  # noqa: PLC0415 (as above)
+
+    with new_context(browser) as context:
+        yield context
+
+
+@pytest.fixture
+def page(request, shared_context):
     """A tab without cookies and storage of other tests. No pointer to the sources appears while a test runs."""
-    with browser.new_context() as context:
-        context.set_default_timeout(60_000)  # Clicks get the same timeout as `expect`.
-        context.add_init_script('if (origin !== "null") localStorage.setItem("threefold-sources-dismissed", "1")')
-        yield context.new_page()
+    if "private_context" in request.fixturenames:
+        yield request.getfixturevalue("private_context").new_page()
+        return
+    if not shared_context.pages:
+        shared_context.new_page()  # This empty tab keeps the process alive.
+    yield shared_context.new_page()
+    for tab in shared_context.pages[1:]:
+        tab.close()
+    shared_context.clear_cookies()
 
 
 @pytest.fixture

@@ -10,10 +10,11 @@ from scripts.client import Client
 from scripts.command_line.admin import tokens
 from tests.support.clusters import another_facade
 from tests.support.host import running_host
-from tests.support.page import CHROMIUM, line_of, search, url
+from tests.support.page import CHROMIUM, line_of, new_context, search, url
 from tests.support.receiver import Receiver
 
 COLLEAGUE = "boss sesame"
+ZONE = "Pacific/Auckland"
 SCOPES = {"boss": Scope.ADMIN, "ada": Scope.ADMIN, "reader": Scope.READ}
 TOKENS = [Token(name, (scope,), digest_of(f"{name} sesame")) for name, scope in SCOPES.items()]
 SECURITY = '\n[security]\ntokens = "tokens.toml"\n'
@@ -46,16 +47,25 @@ def colleague(host):
             client.remove_search(saved["name"])
 
 
+@pytest.fixture(scope="module")
+def shared_context(browser):
+    with new_context(browser, timezone_id=ZONE) as context:
+        yield context
+
+
 @pytest.fixture
-def page(browser, host):
-    """Ada's tab in Auckland, whose clock the test can move."""
-    with browser.new_context(timezone_id="Pacific/Auckland") as context:
-        context.set_default_timeout(60_000)
-        context.add_init_script('if (origin !== "null") localStorage.setItem("threefold-sources-dismissed", "1")')
+def private_context(browser):
+    """Its clock can be moved."""
+    with new_context(browser, timezone_id=ZONE) as context:
         context.clock.install()
-        tab = context.new_page()
-        sign_in(tab, host, "ada")
-        yield tab
+        yield context
+
+
+@pytest.fixture
+def page(page, host):
+    """Ada's tab."""
+    sign_in(page, host, "ada")
+    return page
 
 
 def sign_in(page, host, name):
@@ -252,6 +262,7 @@ def test_a_lost_answer_is_not_called_a_failure_and_saving_again_succeeds(page, h
     expect(dialog.get_by_role("listitem")).to_contain_text("disk")
 
 
+@pytest.mark.usefixtures("private_context")
 def test_a_click_on_a_value_opens_its_row_and_a_double_click_selects_it(page, host, colleague):
     colleague.send("parcel shipped", depot="north-1.example.com")
     page.goto(url(host, q="parcel"))

@@ -69,6 +69,7 @@ def test_an_empty_log_below_a_path_of_a_proxy(strict_page, own_host):
         assert [] == [target for target in asked if not target.startswith((address, "data:"))]
 
 
+@pytest.mark.usefixtures("private_context")
 def test_the_page_is_small(page, host):
     """All that a browser loads for the log and for the state of the cluster, compressed."""
     loaded = set()

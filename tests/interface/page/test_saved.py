@@ -33,6 +33,7 @@ def test_a_colleague_opens_the_link_at_another_server_after_two_nodes_died(page,
         expect(colleague.get_by_role("combobox", name="Split by")).to_have_value("shop")
 
 
+@pytest.mark.usefixtures("private_context")
 def test_pinned_searches_share_one_range_until_they_are_removed(page, shared_host):
     post(shared_host, *({"msg": "parcel weighed", "fields": {"grams": grams}} for grams in (300, 437)))
     with Client(url(shared_host)) as client:

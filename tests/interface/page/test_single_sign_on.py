@@ -77,6 +77,7 @@ def sign_in(page):
     page.keyboard.press("Enter")
 
 
+@pytest.mark.usefixtures("private_context")
 def test_people_and_programs_share_one_address(site, page):
     """People sign in at the proxy, again after a sign-out, and keep their search. Programs need a valid token."""
     url, oauth2_proxy = site

@@ -11,22 +11,27 @@ from scripts.client import Client
 from scripts.command_line.admin import tokens
 from tests.support.clusters import another_facade, restore
 from tests.support.host import running_host
-from tests.support.page import CHROMIUM, errors_of, post, post_at, texts, url
+from tests.support.page import CHROMIUM, errors_of, launch, new_context, post, post_at, texts, url
 from tests.support.receiver import Receiver
 from tests.support.traffic import CHECKOUT, shop_requests
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs(CHROMIUM)
+ZONE = "Asia/Kathmandu"
+
+
+@pytest.fixture(scope="module")
+def shared_context(browser):
+    with new_context(browser, timezone_id=ZONE) as context:
+        yield context
 
 
 @pytest.fixture
-def page(browser):
-    """A tab in Kathmandu, whose clock the test can move."""
-    with browser.new_context(timezone_id="Asia/Kathmandu") as context:
-        context.set_default_timeout(60_000)
-        context.add_init_script('if (origin !== "null") localStorage.setItem("threefold-sources-dismissed", "1")')
+def private_context(browser):
+    """Its clock can be moved. Each tab has its own process, or many of them would time out on a busy machine."""
+    with launch(browser.browser_type) as own_browser, new_context(own_browser, timezone_id=ZONE) as context:
         context.clock.install()
-        yield context.new_page()
+        yield context
 
 
 @pytest.fixture(scope="module")
@@ -60,6 +65,7 @@ def looks_stale(element):
     )
 
 
+@pytest.mark.usefixtures("private_context")
 def test_every_screen_looks_stale_after_the_server_has_stopped(page, alerting, tmp_path):
     host, client, _ = alerting
     client.put_alert("quiet", "never", notify="ops")
@@ -91,6 +97,7 @@ def test_every_screen_looks_stale_after_the_server_has_stopped(page, alerting, t
     expect(tabs["/overview"].locator(".overview-tools")).not_to_contain_text("Updated")
 
 
+@pytest.mark.usefixtures("private_context")
 def test_messages_look_stale_while_their_stream_is_silent_and_current_after_it_is_back(page, alerting):
     """The connection stays open, as it does when a server freezes or a network drops its packets."""
     host, client, _ = alerting
@@ -110,6 +117,7 @@ def test_messages_look_stale_while_their_stream_is_silent_and_current_after_it_i
     expect(stale_notice(page)).to_have_count(0)
 
 
+@pytest.mark.usefixtures("private_context")
 def test_screens_are_stale_while_the_server_is_frozen_and_catch_up_soon_after(page, alerting):
     host, client, _ = alerting
     client.send("pipe burst", level="error", service="cellar")
@@ -215,6 +223,7 @@ def test_compare_names_the_failing_endpoint_after_a_late_start_and_says_when_a_r
     assert errors == []
 
 
+@pytest.mark.usefixtures("private_context")
 def test_a_view_that_cannot_be_drawn_says_so_once(page, alerting):
     host, _, _ = alerting
     page.route("**/v1/alerts", lambda route: route.fulfill(json={}))

@@ -17,7 +17,7 @@ from playwright.sync_api import expect
 
 from common.query.grouping.time_buckets import parse_step, step_at
 from scripts.client import Client
-from tests.support.page import CHROMIUM, assert_fits, downloaded, live, post_at, search, texts, url
+from tests.support.page import CHROMIUM, assert_fits, downloaded, live, new_context, post_at, search, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 NOW = datetime(2025, 12, 1, 12, tzinfo=UTC)
@@ -31,6 +31,14 @@ CHANGES = {
     "Asia/Kathmandu": datetime(2025, 11, 2, 6, tzinfo=UTC),  # It has none, but is 5:45 ahead.
 }
 STEPS = {"1m": 2, "7m": 9, "1h": 40, "90m": 60, "6h": 200, "1d": 400, "3d": 900, "week": 2_000, "month": 4_000}  # hours
+# Steps of up to an hour, longer ones, weeks and months each have their own rule. A zone has those that it can upset.
+STEPS_BY_ZONE = {
+    NEW_YORK: ["1m", "1h", "90m", "1d", "month"],
+    "Europe/Berlin": ["7m", "90m", "6h", "week"],
+    "Australia/Lord_Howe": ["1h", "90m", "3d"],
+    "America/Santiago": ["6h", "1d", "month"],
+    "Asia/Kathmandu": ["7m", "1h", "week"],
+}
 GOOGLEBOT = "Mozilla/5.0 (compatible; Googlebot/2.1; +http://www.google.com/bot.html)"
 # The page corrects its clock by the server's header Date. Without that header, the test's clock counts.
 HIDE_SERVER_CLOCK = """const get = Headers.prototype.get;
@@ -84,23 +92,27 @@ def log(module_host):
     return module_host
 
 
+@pytest.fixture(scope="module")
+def shared_context(browser):
+    with new_context(browser, timezone_id=NEW_YORK) as context:
+        yield context
+
+
 @contextlib.contextmanager
-def tab(browser, zone=NEW_YORK, **options):
-    """A tab in a time zone, whose clock stands at NOW. No script may fail in it."""
-    with browser.new_context(timezone_id=zone, **options) as context:
-        context.set_default_timeout(60_000)
-        context.add_init_script(f'{HIDE_SERVER_CLOCK} localStorage.setItem("threefold-sources-dismissed", "1")')
-        context.clock.set_fixed_time(NOW)
-        failures = []
-        page = context.new_page()
-        page.on("pageerror", lambda error: failures.append(str(error)))
-        yield page
-        assert [] == failures
+def at_now(page):
+    """Set the clock of a tab to NOW. No script may fail in it."""
+    page.add_init_script(HIDE_SERVER_CLOCK)
+    page.clock.set_fixed_time(NOW)
+    failures = []
+    page.on("pageerror", lambda error: failures.append(str(error)))
+    yield page
+    assert [] == failures
 
 
 @pytest.fixture
-def page(browser):
-    with tab(browser) as page:
+def page(page):
+    """A tab in New York, whose clock stands at NOW."""
+    with at_now(page):
         yield page
 
 
@@ -135,10 +147,11 @@ def label(time_ms, zone):
 
 @pytest.mark.parametrize("zone", CHANGES)
 def test_the_chart_the_table_and_the_download_agree(browser, log, zone):
-    """Each step meets each zone, in a drawn table and range. All three must show what the requests add up to."""
+    """Each step gets a drawn table and range. All three must show what the requests add up to."""
     chance = random.Random(zone)
-    with tab(browser, zone) as page:
-        for step, hours in STEPS.items():
+    with new_context(browser, timezone_id=zone) as context, at_now(context.new_page()) as page:
+        for step in STEPS_BY_ZONE[zone]:
+            hours = STEPS[step]
             function, compute = chance.choice([("count()", len), ("max(took)", max), ("min(took)", min)])
             groups = chance.choice([[], ["host"]])
             time_group, chosen_step = chance.choice([(f"bin({step})", ""), (f"bin({step})", "2h"), ("@time", step)])
@@ -314,18 +327,18 @@ def test_a_sorted_table_is_downloaded_in_its_order_and_the_status_goes_with_the_
     expect(page.locator(".downloads")).not_to_contain_text("saved")
 
 
-def test_a_phone_has_the_downloads_in_sight_and_csv_has_the_level_and_the_text_as_it_was(browser, log):
-    with tab(browser, viewport={"width": 390, "height": 800}) as page:
-        page.goto(url(log, q="opened"))
-        expect(total(page)).to_have_text("1")
-        buttons = page.locator(".downloads button")
-        expect(buttons.last).to_be_in_viewport(ratio=1)
-        expect(page.get_by_label("Step", exact=True)).to_be_in_viewport(ratio=1)
+def test_a_phone_has_the_downloads_in_sight_and_csv_has_the_level_and_the_text_as_it_was(page, log):
+    page.set_viewport_size({"width": 390, "height": 800})
+    page.goto(url(log, q="opened"))
+    expect(total(page)).to_have_text("1")
+    buttons = page.locator(".downloads button")
+    expect(buttons.last).to_be_in_viewport(ratio=1)
+    expect(page.get_by_label("Step", exact=True)).to_be_in_viewport(ratio=1)
 
-        [row] = csv_rows(page)
-        assert "30" == row["level"]
-        assert "info" == row["@level"]
-        assert GOOGLEBOT == row["agent"]
-        assert "level" not in json.loads(downloaded(page, "NDJSON"))
-        expect(buttons.last).to_be_in_viewport(ratio=1)
-        assert_fits(page)
+    [row] = csv_rows(page)
+    assert "30" == row["level"]
+    assert "info" == row["@level"]
+    assert GOOGLEBOT == row["agent"]
+    assert "level" not in json.loads(downloaded(page, "NDJSON"))
+    expect(buttons.last).to_be_in_viewport(ratio=1)
+    assert_fits(page)

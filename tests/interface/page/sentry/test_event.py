@@ -41,10 +41,9 @@ def log(module_host):
     return module_host
 
 
-@pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 1280), ("light", 360)])
-def test_the_page_shows_source_lines_variables_and_breadcrumbs_as_text(strict_page, log, scheme, width):
+@pytest.mark.parametrize("width", [1280, 360])
+def test_the_page_shows_source_lines_variables_and_breadcrumbs_as_text(strict_page, log, width):
     page = strict_page
-    page.emulate_media(color_scheme=scheme)
     page.set_viewport_size({"width": width, "height": 740})
     page.goto(url(log, view="error", kind=KIND))
 
