@@ -47,9 +47,9 @@ SHIPPED = {  # path, status and body
 
 
 @pytest.fixture(scope="module")
-def call(shared_host):
-    """Sends a request to a facade whose memory is capped."""
-    with facade_on("built-in", shared_host.path) as (address, process), urllib3.PoolManager(retries=False) as http:
+def call(module_host):
+    """Sends a request to a facade whose memory is capped. In the shared host, the bodies would slow later tests."""
+    with facade_on("built-in", module_host.path) as (address, process), urllib3.PoolManager(retries=False) as http:
         process.rlimit(psutil.RLIMIT_DATA, (512 << 20, 512 << 20))
         yield lambda path, media_type, body=None: http.request(
             "POST" if body else "GET",
