@@ -71,6 +71,7 @@ def test_every_screen_looks_stale_after_the_server_has_stopped(page, alerting, t
     client.put_alert("quiet", "never", notify="ops")
     client.send("the disk is full", level="error")
     data_by_path = {
+        "/cluster": "table .badge.up >> nth=0",  # first, because it waits only 3 s for an answer
         "/": ".text >> nth=0",
         "/?view=errors": ".error-kind >> nth=0",
         "/?view=error&kind=the+disk+is+full": ".error-state",
@@ -79,7 +80,6 @@ def test_every_screen_looks_stale_after_the_server_has_stopped(page, alerting, t
         "/sources": "tbody th >> nth=0",
         "/alerts": ".alert .badge.up >> nth=0",
         "/overview": ".changed-lately",
-        "/cluster": "table .badge.up >> nth=0",
     }
     tabs = {path: page.context.new_page() for path in data_by_path}
     with another_facade(host, tmp_path) as address:
