@@ -72,7 +72,8 @@ class Templates:
         """The start of a command line that acts like `python -m`, for the programs of the product.
 
         They are those of this checkout, unless `python` is that of an environment with the wheel. The fork gets no
-        other user, limits, control group or preloaded library than this process has.
+        other user, limits, control group or preloaded library than this process has. The product is already imported,
+        so neither another checkout in PYTHONPATH nor a variable that an import reads has an effect on it.
         """
         if not self.can_fork(os.environ):
             return [str(python), "-m"]
