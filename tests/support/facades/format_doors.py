@@ -140,7 +140,3 @@ def check_message(example, message, route):
     if example.time:
         allowed = [example.time] if route in ("upload", "file", "send") else [example.time, SENT]
         assert times.ns_of_text(message["time"]) // 10**6 in [times.ns_of_text(at) // 10**6 for at in allowed], route
-
-
-def texts_of(messages):
-    return [message["msg"] for message in messages]
