@@ -36,7 +36,7 @@ STEPS_BY_ZONE = {
     NEW_YORK: ["1m", "1h", "90m", "1d", "month"],
     "Europe/Berlin": ["7m", "90m", "6h", "week"],
     "Australia/Lord_Howe": ["1h", "90m", "3d"],
-    "America/Santiago": ["6h", "1d", "month"],
+    "America/Santiago": ["6h", "1d", "month", "7m"],  # Only 7m is moved by a negative offset of whole hours.
     "Asia/Kathmandu": ["7m", "1h", "week"],
 }
 GOOGLEBOT = "Mozilla/5.0 (compatible; Googlebot/2.1; +http://www.google.com/bot.html)"

@@ -49,7 +49,7 @@ def test_the_suggestion_has_both_spellings(ask, typed, meant, matches, is_run):
 @pytest.mark.parametrize("route", ["counts", "suggestion"])
 @pytest.mark.parametrize(
     ("typed", "meant", "is_run"),
-    [("Müller", r"(Müller OR M\u00fcller)", True), ("Köln", r"(Köln OR K\u00f6ln)", False)],
+    [("saved Müller", r"saved (Müller OR M\u00fcller)", True), ("Köln", r"(Köln OR K\u00f6ln)", False)],
 )
 def test_other_routes_make_the_same_suggestion(ask, route, typed, meant, is_run):
     answer = ask(route, typed)

@@ -54,8 +54,8 @@ def url():
 
 @pytest.fixture(scope="module")
 def long_log():
-    """The URL of a log with ORDERS orders, and a line that a search for them must skip."""
-    with serving([*orders(ORDERS), *lines("mail", "relay refused", [1])]) as address:
+    """The URL of a log with ORDERS orders, and a line on each page that a search for them must skip."""
+    with serving([*orders(ORDERS), *lines("mail", "relay refused", [1, 15, 30])]) as address:
         yield address
 
 
