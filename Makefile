@@ -39,10 +39,9 @@ $(TESTABLE): $(CHECKABLE) .ci/requirements-test.txt
 demo: $(INSTALLED)
 	$(BIN)/python -m scripts.demo
 
-# Tests run in several processes, because some wait while others compute.
-PROCESSES ?= 4
-# Unit tests wait little, and each process imports the whole product, so a machine with up to two cores gets only three.
-QUICK_PROCESSES ?= $(if $(filter 1 2,$(shell getconf _NPROCESSORS_ONLN)),3,4)
+# Tests run in several processes, because some wait while others compute. A machine with up to two cores gets only
+# three, because each process imports the whole product, and its clusters use CPU time even while they wait for a core.
+PROCESSES ?= $(if $(filter 1 2,$(shell getconf _NPROCESSORS_ONLN)),3,4)
 PYTEST = $(BIN)/python -m pytest --quiet
 # By default pytest ends by deleting the temporary folders of earlier runs, which takes minutes after the long suite.
 QUICK = $(PYTEST) -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
@@ -71,10 +70,10 @@ idle-checks: $(TESTABLE)
 	@nice -n 19 $(MAKE) --no-print-directory --keep-going types javascript audit
 
 suite-quick: $(CHECKABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) --keep-going $(addprefix quick-share-,$(shell seq $(QUICK_PROCESSES)))
+	@$(MAKE) $(SIDE_BY_SIDE) --keep-going $(addprefix quick-share-,$(shell seq $(PROCESSES)))
 
 quick-share-%:
-	$(QUICK) --share=$*/$(QUICK_PROCESSES) $(QUICK_OPTIONS)
+	$(QUICK) --share=$*/$(PROCESSES) $(QUICK_OPTIONS)
 
 suite-rest: $(TESTABLE)
 	$(PYTEST) tests --ignore tests/simulation -m 'slow and not alone' --numprocesses $(PROCESSES) --durations 30

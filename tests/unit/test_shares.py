@@ -19,7 +19,7 @@ def test_the_processes_of_make_test_run_each_file_once(tmp_path):
     files = sorted(f"test_{number}.py" for number in range(20))
     for name in files:
         (tmp_path / name).write_text("def test_it():\n    pass\n")
-    planned = output_of("make", "--dry-run", "suite-quick", "QUICK_PROCESSES=3")
+    planned = output_of("make", "--dry-run", "suite-quick", "PROCESSES=3")
     command = (sys.executable, "-m", "pytest", "-p", "tests.support.selection.shares", "--collect-only", "-q")
 
     shares = [
