@@ -18,6 +18,9 @@ UPGRADES = {
     "logql": ["0.5.0"],
     "errors": ["0.9.0", "0.10.0", "0.11.0"],
 }
+# In 0.9.0 the scenario's mark on the kind `Error` hides an event, and it goes on hiding it once it has been converted.
+# In later releases that mark matches nothing. test_history_upgrade.py waits for the conversion, and checks it.
+DIFFER_AFTER_UPGRADE = {("errors", "0.9.0"): ("open", "hidden-event")}
 
 
 @pytest.mark.slow
@@ -37,6 +40,8 @@ def test_rules_and_records_that_a_release_has_stored_keep_their_meaning(scenario
     """The release runs until the restart. Today's code then gives the recorded answers and notifications."""
     answers = play(scenario, tmp_path / scenario, release_checkout(RELEASES[release], tmp_path), upgrades=True)
     upgraded = dict(itertools.dropwhile(lambda item: item[0] != "restart", answers.items()))
+    for name in DIFFER_AFTER_UPGRADE.get((scenario, release), ()):
+        del upgraded[name]
 
     assert len(upgraded) > 1
     assert_all_are_intended(changed_cases(scenario, upgraded))
