@@ -1,5 +1,6 @@
 // Finds the bounds of time steps in the page's zone. A step is a duration such as "5m", or "week" or "month".
-// This is a copy of `step_at` in common/query/grouping/time_buckets.py; a test compares the charts with the server's tables.
+// This is a copy of `step_at` in common/query/grouping/time_buckets.py. A test compares the charts with the
+// server's tables.
 import { durationMs } from "../durations.js";
 import { fromWallTime, zoneOffset } from "../format.js";
 
