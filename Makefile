@@ -11,7 +11,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: idle-checks static lint types
+.PHONY: real-time-suites idle-checks static lint types
 .PHONY: javascript simulate audit sbom torture slowness soak fuzz measure bench growth image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
@@ -62,12 +62,14 @@ test-all:
 
 # What `make test` leaves out.
 test-rest: $(TESTABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-rest suite-simulated
-	@$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-alone idle-checks
+	@$(MAKE) $(SIDE_BY_SIDE) --keep-going real-time-suites idle-checks
 
-# These use the CPU time that `suite-alone` leaves while its cluster starts and waits.
+real-time-suites: $(TESTABLE)
+	@status=0; for suite in suite-rest suite-alone; do $(MAKE) --no-print-directory $$suite || status=1; done; exit $$status
+
+# These do not depend on wall-clock time, so they use the CPU time that is left while real clusters start and wait.
 idle-checks: $(TESTABLE)
-	@nice -n 19 $(MAKE) --no-print-directory --keep-going types javascript audit
+	@nice -n 19 $(MAKE) --no-print-directory --keep-going suite-simulated types javascript audit
 
 suite-quick: $(CHECKABLE)
 	@$(MAKE) $(SIDE_BY_SIDE) --keep-going $(addprefix quick-share-,$(shell seq $(PROCESSES)))
@@ -78,9 +80,9 @@ quick-share-%:
 suite-rest: $(TESTABLE)
 	$(PYTEST) tests --ignore tests/simulation -m 'slow and not alone' --numprocesses $(PROCESSES) --durations 30
 
-# Simulations do not depend on wall-clock time, so they run at a low priority beside the real clusters.
+# The timeout allows for a test that gets almost no CPU time until `suite-rest` has ended.
 suite-simulated: $(CHECKABLE)
-	nice -n 10 $(PYTEST) tests/simulation -m 'slow and not alone' --numprocesses 2 --timeout 1500
+	$(PYTEST) tests/simulation -m 'slow and not alone' --numprocesses 2 --timeout 3600
 
 suite-alone: $(TESTABLE)
 	$(PYTEST) tests -m 'slow and alone'
