@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager
+from functools import partial
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
@@ -13,6 +14,7 @@ import pytest
 
 from facade.feature_wiring import ADAPTERS
 from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import write_config
 from tests.support.cluster.release_host import Host
 from tests.support.processes import LONGEST_RUN_S
 from tests.support.receiver import Receiver
@@ -42,7 +44,7 @@ PARTS = {
 }
 SOURCES = ("common", "facade", "nodes", "registry", "scripts", "tests", "docs", ".ci")
 CRASH = "@error(type) = KeyError"
-WALK = "tests/cluster/interface/test_walk.py::test_the_walk_through_prints_what_the_page_shows"
+SCRIPT_PARTS = ("mcp", "iceberg")  # The others are adapters.
 
 
 def writes(dsn):
@@ -123,14 +125,13 @@ def deleted(parts, checkout, aside):
 
 @pytest.fixture
 def part(request, checkout, tmp_path):
-    """The name of a part, which is missing from the checkout during the test."""
-    with deleted([request.param], checkout, tmp_path):
+    """The name of an adapter, which is missing from the checkout during the test. So are MCP and Iceberg."""
+    with deleted([request.param, *SCRIPT_PARTS], checkout, tmp_path):
         yield request.param
 
 
-def run_tests(checkout, *arguments):
-    """Run pytest in a checkout, and return its output. It must succeed."""
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *arguments]
+def run_in(checkout, *command):
+    """Run a command in a checkout, and return its output. It must succeed."""
     ended = subprocess.run(
         command, cwd=checkout, capture_output=True, text=True, timeout=4 * LONGEST_RUN_S, check=False
     )
@@ -138,7 +139,7 @@ def run_tests(checkout, *arguments):
     return ended.stdout
 
 
-@pytest.mark.parametrize("part", PARTS, indirect=True)
+@pytest.mark.parametrize("part", [name for name in PARTS if name not in SCRIPT_PARTS], indirect=True)
 def test_the_product_works_without_a_part(checkout, stored, part):
     """The host starts, and finds all records."""
     host = stored.host
@@ -154,12 +155,26 @@ def test_the_product_works_without_a_part(checkout, stored, part):
         assert 0 == host.running.stop()
 
 
-@pytest.mark.needs("curl", "java")
-def test_the_walk_passes_and_the_other_tests_can_be_collected_without_the_parts(checkout, tmp_path):
-    """Both are costly. What works without all parts needs none of them, so one run is enough."""
+def test_the_launcher_and_the_commands_work_without_the_parts(checkout, tmp_path):
+    """What works without all parts needs none of them, so one run is enough."""
+    write_config(config := tmp_path / "config.toml", nodes=1, more='[storage]\nengine = "embedded"\n')
+    run = partial(run_in, checkout, "env", f"THREEFOLD_CONFIG={config}")
     with deleted(list(PARTS), checkout, tmp_path):
-        assert "1 passed" in run_tests(checkout, f"--basetemp={tmp_path / 'walk'}", WALK)
-        assert "tests collected" in run_tests(checkout, "--collect-only", "tests")[-200:]
+        try:
+            run("scripts/launch.sh", "--server", "waitress")
+            run("scripts/threefold", "send", "fan broken")
+            assert "fan broken" in run("scripts/threefold", "read", "--contains", "FAN")
+            assert "fan broken" in run("scripts/threefold", "cluster", "received")
+            run("sh", "-c", "scripts/threefold status || [ $? = 3 ]")  # 3: not safe
+        finally:
+            run("scripts/kill.sh", "-y")
+
+
+def test_the_other_tests_can_be_collected_without_the_parts(checkout, tmp_path):
+    """They also import the modules that the commands above do not need, such as those for Hazelcast."""
+    with deleted(list(PARTS), checkout, tmp_path):
+        collect = ("-m", "pytest", "-qq", "-p", "no:cacheprovider", "--collect-only", "tests")
+        assert "tests/cluster/test_removable_parts.py" in run_in(checkout, sys.executable, *collect)
 
 
 @pytest.mark.parametrize("name", PARTS)
