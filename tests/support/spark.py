@@ -8,7 +8,12 @@ from pathlib import Path
 
 PROGRAM = "spark/deps/bin/spark-submit"  # below build/, where .ci/spark puts it
 HOME = Path(__file__).parents[2] / "build" / "spark"
-JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xverify:none"  # A short session mostly loads classes.
+# A short session mostly loads classes. Each growth of their space would cause a full garbage collection, and compiling
+# a method pays only if it is called very often.
+JAVA_OPTIONS = (
+    "-XX:TieredStopAtLevel=1 -XX:CompileThresholdScaling=4 -XX:+UseSerialGC -XX:MetaspaceSize=400m -Xmn200m "
+    "-XX:-UsePerfData -Xverify:none"
+)
 
 
 def spark_sql(folder, statements):
@@ -42,6 +47,7 @@ def _main():
         "spark.locality.wait": "0",
         "spark.ui.enabled": "false",
         "spark.sql.shuffle.partitions": "2",
+        "spark.sql.codegen.factoryMode": "NO_CODEGEN",
         "spark.sql.adaptive.enabled": "false",
         "spark.sql.codegen.wholeStage": "false",
         "spark.sql.session.timeZone": "UTC",

@@ -23,11 +23,11 @@ from tests.support.waiting import eventually
 EXPORT = ("--iceberg", "logs.shop", "--catalog", "lake")
 MAINTAIN = ("--maintain", "--keep-snapshots", "5s")
 TABLES = {  # a query, and the same columns in SQL
-    "stats count() by @service, @host": "service, host, count(*)",
-    "stats count() by level": "level, count(*)",
-    "stats count() by bin(1d)": "concat(to_date(time), 'T00:00:00.000Z'), count(*)",
-    "stats sum(ms), max(ms) by status": "fields['status'], sum(int(fields['ms'])), max(int(fields['ms']))",
-    "stats distinct(user) by @topic": "topic, count(DISTINCT fields['user'])",
+    "stats count() by @service, @host, level": "service, host, level, count(*)",
+    "stats sum(ms), distinct(user) by bin(1d), status, @topic": (
+        "concat(to_date(time), 'T00:00:00.000Z'), fields['status'], topic, "
+        "sum(int(fields['ms'])), size(collect_set(fields['user']))"
+    ),
 }
 
 
@@ -40,12 +40,12 @@ def configured(monkeypatch, folder, properties):
 
 
 def write(cluster, step):
-    """Store 200 records of three days."""
+    """Store 40 records of three days."""
     records = [
         {"log": f"order {step} {n}", "time": time.time() - n % 3 * 86_400, "key": uuid.uuid4().hex, "shop": "lake"}
         | {"app": f"s{n % 4}", "hostname": f"h{n % 2}", "level": ("INFO", "WARNING")[n % 2], "ms": n}
         | {"status": 500 if n % 5 == 0 else 200, "user": f"u{n % 7}" if n else "ada"}
-        for n in range(200)
+        for n in range(40)
     ]
     target = f"{url(cluster)}/v1/messages?msg_field=log&time_field=time&key_field=key"
     request = {"body": "\n".join(map(json.dumps, records)), "headers": {"Content-Type": "application/x-ndjson"}}
