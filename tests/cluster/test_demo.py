@@ -14,6 +14,12 @@ from scripts.launcher.local_cluster import Cluster
 from tests.support.http_client import client
 from tests.support.processes import run_program
 
+SHORT_DEMO = "tests.support.cluster.short_demo"
+
+
+def test_the_module_runs_the_demos_command():
+    assert "--keep" in run_program("scripts.demo", "--help").stdout
+
 
 def test_the_launcher_without_a_jar_exits_with_the_reason(tmp_path):
     """It names the file that the environment names."""
@@ -26,9 +32,9 @@ def test_the_launcher_without_a_jar_exits_with_the_reason(tmp_path):
 
 
 def test_the_demo_reports_no_loss_and_leaves_no_process(runtime, tmp_path):
-    """`python -m scripts.demo` exits with 0, receives its alert, and ends all of its processes."""
+    """It exits with 0, receives its alert, and ends all of its processes."""
     del runtime
-    ended = run_program("scripts.demo", COLUMNS="140", TMPDIR=str(tmp_path))  # other tests run demos, too
+    ended = run_program(SHORT_DEMO, COLUMNS="140", TMPDIR=str(tmp_path))  # other tests run demos, too
 
     assert 0 == ended.returncode, ended.stdout + ended.stderr
     assert re.search(r"longest gap that a client saw at the kill: \d+ ms", ended.stdout)
@@ -41,7 +47,7 @@ def test_the_demo_reports_no_loss_and_leaves_no_process(runtime, tmp_path):
 
 def test_the_demo_without_java_uses_the_embedded_engine_and_its_cluster_can_be_kept(tmp_path):
     """It says which engine it uses; --keep leaves the cluster up, and prints the commands that use it and end it."""
-    ended = run_program("scripts.demo", "--keep", HAZELCAST_JAR=str(tmp_path / "none.jar"), COLUMNS="140")
+    ended = run_program(SHORT_DEMO, "--keep", HAZELCAST_JAR=str(tmp_path / "none.jar"), COLUMNS="140")
     ((program, path),) = re.findall(r"^(\S+) --config (\S+) cluster down", ended.stdout, re.MULTILINE)
     kept = Cluster(Path(path))
     try:
