@@ -12,7 +12,11 @@ from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import write_config
 from scripts.launcher.local_cluster import Cluster
 from tests.support.clusters import wait_for_all_nodes
+from tests.support.commands import threefold
 from tests.support.manual import blocks
+from tests.support.served import status_of
+from tests.support.stock_client import wait_for_members
+from tests.support.waiting import eventually
 
 WALK = (ROOT / "docs/start/failover.md").read_text()
 DIFFERENT = {  # what differs in each run; spaces come first, since a table pads its cells to the widest
@@ -66,10 +70,10 @@ def difference(command, output, environ):
 
 
 def notes(command, environ):
-    """What a command prints beside its output."""
-    return subprocess.run(
-        command.split(), cwd=ROOT, env=environ, capture_output=True, text=True, check=True, timeout=120
-    ).stderr
+    """What a command of `threefold` prints beside its output."""
+    ended = threefold(*command.split()[1:], **environ)
+    assert 0 == ended.returncode, ended.stderr
+    return ended.stderr
 
 
 @pytest.fixture
@@ -107,6 +111,11 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
         if "test_shut_down" in command:
             server = urllib3.request("GET", f"http://{facade}/livez", timeout=60.0).headers.get("Server")
             assert "waitress" == server
+            wait_for_all_nodes(cluster_of_reader)
+        if command.endswith("cluster map"):  # Asking for the status is much cheaper than repeating a command.
+            wait_for_members(cluster_of_reader, 1)
+            eventually(lambda: (status_of(facade) or {}).get("hazelcast", {}).get("entries") == 11)
+        if command.endswith("grep safe:"):
             wait_for_all_nodes(cluster_of_reader)
         ends_s = time.monotonic() + (60 if LOOKS.search(command) else 0)
         while found := difference(typed, output, environ):
