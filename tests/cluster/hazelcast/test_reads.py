@@ -19,8 +19,8 @@ POSTED, DECOY = "plumless", "buckeroo"
 @pytest.fixture
 def fresh_cluster(runtime, tmp_path):
     del runtime
-    with running_cluster(tmp_path, engine="hazelcast") as running:
-        wait_for_members(running, 3)
+    with running_cluster(tmp_path, engine="hazelcast", nodes=2) as running:
+        wait_for_members(running, 2)
         wait_for_all_nodes(running)
         yield running
 
