@@ -1,5 +1,6 @@
 """Runs the runbooks for `threefold serve` as the pages show them, from a wheel, on hosts in network namespaces."""
 
+import base64
 import contextlib
 import json
 import os
@@ -29,6 +30,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.needs("ip", "nft", "root", "mount", "sqlite3")
 
 DATA = "--data disk"  # in the home folder of a host, for the /var/lib/threefold of the pages
+OTHER_BYTES = 12_000_000  # what another program has on the small disk, so that the log fills it sooner
 SETTINGS = '[storage]\nengine = "embedded"\n'
 
 
@@ -118,7 +120,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
         assert 0 == hosts.running[number].stop()
         serve(hosts, number).wait_for("ready")
         wait_until_in_sync(*hosts.facades(*everyone))  # cheaper than the turns of the documented loop
-        follow(hosts, number, *steps("operation", "## Rolling restart"))
+    follow(hosts, 3, *steps("operation", "## Rolling restart"))
     hosts.repeat(1, *steps("upgrade", "### Turn on sealing"))
     assert manifest_of(hosts.home(2) / "disk" / "journal-5002.sqlite").segments
 
@@ -145,6 +147,11 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     for number in (1, 2):
         serve(hosts, number).wait_for("ready")
     assert ["kept"] == hosts.read(2)
+
+
+def noise(size_bytes):
+    """A text that takes this much space even when it is sealed, and only a third more before."""
+    return base64.b64encode(os.urandom(size_bytes)).decode()
 
 
 def import_old_messages(hosts):
@@ -193,13 +200,16 @@ def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way
     archive = f'[archive]\nurl = "{(hosts.home(1) / "bucket").as_uri()}"\n' if setting == "local_gb" else ""
     (hosts.home(1) / "bucket").mkdir()
     configure(hosts, archive)
+    (disk / "other").write_bytes(bytes(OTHER_BYTES))
     hosts.start(1, line).wait_for("ready")
-    first_id = eventually(lambda: post(address, "the first")[1].get("id"))
+    first_s = time.time() - 7_200  # The times are spread, because retention spares the newest minute.
+    eventually(lambda: call(address, "POST", "/v1/ingest", [{"msg": "the first", "time": first_s}])[0] == 200)
+    first_id = eventually(lambda: call(address, "GET", "/v1/messages")[1].get("messages"))[0]["id"]
     free_bytes, stored = [], 1
 
     def is_refused():
         nonlocal stored
-        batch = [{"msg": os.urandom(1_000).hex(), "user": f"u{number}"} for number in range(200)]
+        batch = [{"msg": noise(10_000), "user": f"u{number}", "time": first_s + 2 * stored} for number in range(30)]
         began_s = time.monotonic()
         status, answer = call(address, "POST", "/v1/ingest", batch)
         free_bytes.append(shutil.disk_usage(disk).free)
@@ -234,7 +244,7 @@ def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way
     eventually(lambda: stored - erased == count())
 
     assert 0 == hosts.running[1].stop()
-    configure(hosts, f"{archive}{setting} = 0.005\n")
+    configure(hosts, f"{archive}{setting} = 0.001\n")
     hosts.start(1, line).wait_for("ready")
     eventually(lambda: shutil.disk_usage(disk).free > 15_000_000, timeout_s=LONGEST_S)
     eventually(lambda: post(address, "there is room again")[0] == 201)
@@ -247,8 +257,8 @@ def test_a_host_leaves_room_while_another_one_stores_the_posts_and_catches_up_la
         hosts.start(number, f"threefold serve --host 10.0.0.{number} --peers 10.0.0.1,10.0.0.2 {DATA}")
     wait_until_in_sync(*facades)
 
-    for _ in range(40):  # 40 MB, even when they are sealed
-        batch = [{"msg": os.urandom(10_000).hex()} for _ in range(100)]
+    for _ in range(36):  # 36 MB, which is more than the reserve has left
+        batch = [{"msg": noise(40_000)} for _ in range(25)]
         eventually(lambda: call(facades[0], "POST", "/v1/ingest", batch)[0] == 200)  # noqa: B023
         assert shutil.disk_usage(disk).free > 0
     eventually(lambda: "retention_gb" in str(status_of(facades[1])))
@@ -272,9 +282,10 @@ def test_a_lower_limit_is_confirmed_for_a_dead_host_on_a_full_disk(hosts, disk):
     for number, line in lines.items():
         hosts.start(number, line)
     wait_until_in_sync(*facades)
+    eventually(lambda: "older than the 30 days" in str(ship(40)))  # The hosts have agreed.
+    hosts.running[2].kill()
     old = import_old_messages(hosts)
     hosts.post(1, "kept")  # retention spares the minute before the newest message
-    hosts.running[2].kill()
     (hosts.home(1) / "config.toml").write_text(f"{SETTINGS}retention_gb = 0.001\nretention_days = 3\n")
 
     def restarts_full():

@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import subprocess
+import time
 from functools import partial
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from tests.support.waiting import eventually
 
 PAGES = ("operate/hosts.md", "reference/clusters.md")
 MANUAL = "".join((ROOT / "docs" / page).read_text() for page in PAGES)
+REPEAT_S = 1.0  # between two attempts of a command, each of which takes a good part of that in CPU time
 SCP = 'scp() { cp "$1" "$2" "../${3%:}/"; }; '  # there is no SSH server; the home folders are next to each other
 
 
@@ -97,7 +99,8 @@ class Site:
 
     def repeat(self, number, line, **environ):
         """Run a command until it succeeds; on a busy machine, a host may be out of sync for a while."""
-        eventually(lambda: self.attempt(number, line, **environ).returncode == 0, timeout_s=LONGEST_S)
+        pause = partial(time.sleep, REPEAT_S)
+        eventually(lambda: self.attempt(number, line, **environ).returncode == 0, timeout_s=LONGEST_S, pause=pause)
 
     def power_off(self, *numbers):
         """Kill hosts at once, so that they do not even refuse connections any more."""
