@@ -207,7 +207,10 @@ def test_compose_collects_the_other_containers_with_a_token_that_only_writes(sta
 @pytest.mark.needs(HELM)
 @pytest.mark.parametrize("size", [1, 3])
 def test_the_pods_of_the_chart_store_each_line_once_across_a_restart(nodes, hosts, size):
-    """While they are stopped, the kubelet rotates twice. Their own output is not collected."""
+    """While they are stopped, the kubelet rotates twice. Their own output is not collected.
+
+    Three hosts keep running while their collector restarts. The upgrade in the next test restarts each of them.
+    """
     sources = (
         '[[source]]\npatterns = ["/var/log/pods/prod_shop-*/*/*.log*"]\nfields = { team = "a" }' if size == 3 else ""
     )
@@ -222,11 +225,11 @@ def test_the_pods_of_the_chart_store_each_line_once_across_a_restart(nodes, host
         (container,) = objects[kind]["spec"]["template"]["spec"]["containers"]
         PodLog(nodes[0].root, "logs", pod, container["name"]).write("own output")
 
-    def start_all():
-        pods = [nodes[number].start(objects, "StatefulSet", f"threefold-{number}") for number in range(size)]
+    def start_pods(host_count):
+        pods = [nodes[number].start(objects, "StatefulSet", f"threefold-{number}") for number in range(host_count)]
         return [nodes[0].start(objects, "DaemonSet", "threefold-collector-x2kqp"), *pods]
 
-    started_s, pods, expected = time.monotonic(), start_all(), ["rotated before the start", "first"]
+    started_s, pods, expected = time.monotonic(), start_pods(size), ["rotated before the start", "first"]
     wait_for_texts(url, token, expected)
     check_start_time(started_s)
     wait_until_in_sync(*(f"{hosts.address(number + 1)}:5000" for number in range(size)), token=token)
@@ -234,12 +237,13 @@ def test_the_pods_of_the_chart_store_each_line_once_across_a_restart(nodes, host
     check_refused(url, secret_in(objects["Secret"], "collector.token"))
 
     log.write("before the stop")
-    assert {0} == {pod.stop() for pod in pods}
+    restarted_hosts = 1 if size == 1 else 0
+    assert {0} == {pod.stop() for pod in pods[: 1 + restarted_hosts]}
     for text in ("during the stop", "in the next file"):
         log.write(text)
         log.rotate()
     log.write("before the start")
-    start_all()
+    start_pods(restarted_hosts)
     expected += ["before the stop", "during the stop", "in the next file", "before the start"]
     wait_for_texts(url, token, expected, "@service=shop @host=node-0 cluster=prod" + (" team=a" if sources else ""))
     for text in ("while it runs", "after a rotation"):
