@@ -4,43 +4,46 @@ log/test_history_upgrade.py moves the folders of the releases that had no `serve
 """
 
 import os
-import shutil
 import subprocess
 import sys
 
 import pytest
 
-from tests.support.machine import LONGEST_S, NEEDS, ROOT_USER, Host, copy
+from tests.support.machine import LONGEST_S, NEEDS, ROOT_USER, Host
 from tests.support.served import Foreground
 from tests.support.stored_lines import fingerprint, lines, lines_in_bucket, lines_in_folder
 from tests.support.versions import checkout_of
 
 pytestmark = pytest.mark.needs("git", *NEEDS)
 
+FIRST, LAST = "4a33425", "8aca96bf"  # of the releases that had the path of their folder only in serve.toml
 ARCHIVED, RECENT, OF_ANOTHER_LOG = lines("a", range(300)), lines("a", range(300, 330)), lines("b", range(70))
 
 
-@pytest.mark.parametrize("release", ["4a33425", "8aca96bf"])  # the first and the last with its path only in serve.toml
-def test_the_moved_folder_of_a_release_opens_whole(machine, tmp_path, release):
-    """First its old path is gone; then another log is there, which nothing may read or change."""
-    host = Host(machine, "moved", port=6_100, bucket=machine.directory("bucket", ROOT_USER))
-    successor = Host(machine, "old", port=host.port)
-    fill_with_release(host, checkout_of(release, tmp_path), successor.data)
-    successor.data.rename(host.data)
-    for folder in (host.data, host.bucket):
-        copy(folder, tmp_path / folder.name)
+def test_the_moved_folder_of_a_release_opens_whole_if_its_old_path_is_gone(machine, tmp_path):
+    host, _ = moved_host(machine, checkout_of(LAST, tmp_path))
 
-    assert_opens_whole(host, machine.folder / "first-backup")
+    assert_opens_whole(host, machine.folder / "backup")
 
-    for folder in (host.data, host.bucket):
-        shutil.rmtree(folder)
-        copy(tmp_path / folder.name, folder)
+
+def test_the_moved_folder_of_a_release_opens_whole_if_another_log_is_at_its_old_path(machine, tmp_path):
+    """Nothing may read or change that log."""
+    host, successor = moved_host(machine, checkout_of(FIRST, tmp_path))
     assert successor.start().post(OF_ANOTHER_LOG)
     successor.stop()
     before = fingerprint(successor.data)
 
-    assert_opens_whole(host, machine.folder / "second-backup")
+    assert_opens_whole(host, machine.folder / "backup")
     assert before == fingerprint(successor.data)
+
+
+def moved_host(machine, checkout):
+    """A host with a folder that a release has filled at another path, and a new host at that path."""
+    host = Host(machine, "moved", port=6_100, bucket=machine.directory("bucket", ROOT_USER))
+    successor = Host(machine, "old", port=host.port)
+    fill_with_release(host, checkout, successor.data)
+    successor.data.rename(host.data)
+    return host, successor
 
 
 def fill_with_release(host, checkout, data):

@@ -42,15 +42,19 @@ def answers(address):
         return False
 
 
-def test_a_worker_that_dies_is_replaced(facade):
-    """The others answer meanwhile."""
+def test_a_worker_that_dies_is_replaced_and_all_die_with_their_parent(facade):
+    """The others answer until it is replaced."""
     process, address = facade
     (victim, *rest) = process.children()
     victim.kill()
     eventually(lambda: not alive(victim))  # until then it may get a connection
     assert all(answers(address) for _ in range(20))
     eventually(lambda: len(workers := process.children()) == 3 and victim not in workers)  # a zombie is a child, too
-    assert {worker.pid for worker in rest} < {worker.pid for worker in process.children()}
+    workers = process.children()
+    assert {worker.pid for worker in rest} < {worker.pid for worker in workers}
+
+    process.kill()
+    eventually(lambda: not any(map(alive, workers)))
 
 
 def test_a_stop_ends_all_workers(facade):
@@ -64,11 +68,3 @@ def test_a_stop_ends_all_workers(facade):
     assert not any(map(alive, workers))
     for one in kept:
         one.close()
-
-
-def test_workers_die_with_their_parent(facade):
-    """All workers end when the parent is killed."""
-    process, _ = facade
-    workers = process.children()
-    process.kill()
-    eventually(lambda: not any(map(alive, workers)))

@@ -24,6 +24,7 @@ from tests.support.cluster.sentry_hosts import (
     peak_memory_mib,
     status_of_post,
 )
+from tests.support.forking import templates
 from tests.support.sentry import envelope, event
 from tests.support.served import LONGEST_S, Foreground, wait_until_in_sync
 from tests.support.servers import facade_on
@@ -77,7 +78,8 @@ def test_the_previous_release_applies_the_maps_of_this_one(site, tmp_path):  # n
 
     def serve(number, checkout):
         options = ("--host", site.address(number), *site.data(number), "--peers", ",".join(addresses))
-        command = [sys.executable, "-m", "scripts.cli", "serve", *options]
+        python_m = templates.python_m() if checkout == ROOT else [sys.executable, "-m"]
+        command = [*python_m, "scripts.cli", "serve", *options]
         environ = os.environ | {"THREEFOLD_CONFIG": str(site.config), "THREEFOLD_INSECURE": "true"}
         site.started.append(Foreground(command, tmp_path / f"{len(site.started)}.log", cwd=checkout, env=environ))
         return site.started[-1]
