@@ -107,8 +107,10 @@ def on_this_machine(folder, chance, hang_s, load=FULL, *, engine=None):
 
 
 @contextmanager
-def on_hosts(folder, chance, hang_s, load=FULL, *, engine=None):
-    """A cluster on four simulated hosts: three with a node, its member and a facade; the fourth with the rest.
+def on_hosts(folder, chance, hang_s, load=FULL, *, engine=None, facade_hosts=NODES):
+    """A cluster on four simulated hosts: three with a node and its member; the fourth with the rest.
+
+    The hosts with the numbers `facade_hosts` also run a facade.
 
     Raises:
         FatalError: this machine cannot create network namespaces.
@@ -122,7 +124,7 @@ def on_hosts(folder, chance, hang_s, load=FULL, *, engine=None):
                 f"{hosts.address(number)}:5000",
                 ("facade", "--config", str(_facade_config(folder, number))),
             )
-            for number in NODES
+            for number in facade_hosts
         ]
         cluster = Cluster(
             folder / "config.toml",

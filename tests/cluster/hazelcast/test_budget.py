@@ -1,5 +1,6 @@
 """Tests of a log that is larger than the map, on our own members and on a cluster of the user's own."""
 
+import asyncio
 import os
 import subprocess
 import time
@@ -9,13 +10,15 @@ from functools import partial
 from common.config import Config
 from common.hostport import split
 from nodes.hazelcast.java_and_jar_lookup import environment
+from nodes.hazelcast.member_process import running_member
 from nodes.hazelcast.newest_messages_in_budget import ENTRY_BYTES
 from scripts.client import Client
 from scripts.launcher.free_ports import free_addresses
-from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes
+from tests.support.clusters import fill, quiet, running_cluster
 from tests.support.stock_client import stock_map, wait_for_members
 from tests.support.waiting import eventually
 
+UNSEALED = "[storage]\nseal = false\n"  # Sealing is costly, and test_map.py fills the map from segments.
 PLAIN_MEMBER = """hazelcast:
   cluster-name: {name}
   network:
@@ -55,19 +58,22 @@ def wait_for_the_newest(cluster, the_map):
 
 def test_floods_of_short_and_of_the_longest_texts_fit_the_smallest_heap(runtime, tmp_path):
     """The map has the newest messages without holes, also after a member has joined, and no heap is exhausted."""
-    del runtime
     environ = {**os.environ, "THREEFOLD_HAZELCAST__HEAP_MB": "64"}
-    with running_cluster(tmp_path, engine="hazelcast", nodes=2, environ=environ) as cluster:
-        wait_for_members(cluster, 2)
-        with stock_map(cluster) as the_map:
-            fill(cluster, ["x" * 100] * 82_000)
-            wait_for_the_newest(cluster, the_map)
-            wait_for_all_nodes(cluster)
-            cluster.kill([1])
-            cluster.start([1], quiet)
+
+    async def join_and_flood(cluster, the_map):
+        settings, log = cluster.settings.hazelcast, cluster.folder / "logs/joining-member.log"
+        options = {"members": settings.clients, "cluster_name": settings.cluster_name, "heap_mb": 64, "log_path": log}
+        async with running_member(runtime, address=free_addresses(1)[0], **options):
             fill(cluster, ["x" * 65_536] * 1_100)  # more than the heap
             wait_for_members(cluster, 2)
             wait_for_the_newest(cluster, the_map)
+
+    with running_cluster(tmp_path, engine="hazelcast", nodes=1, more=UNSEALED, environ=environ) as cluster:
+        wait_for_members(cluster, 1)
+        with stock_map(cluster) as the_map:
+            fill(cluster, ["x" * 100] * 82_000)
+            wait_for_the_newest(cluster, the_map)
+            asyncio.run(join_and_flood(cluster, the_map))
     assert [] == [path.name for path in (cluster.folder / "logs").iterdir() if "OutOfMemory" in path.read_text()]
 
 
@@ -77,7 +83,10 @@ def test_the_default_budget_has_room_for_200_000_ordinary_lines():
 
 
 def test_a_partitioned_cluster_of_the_users_own_is_fed_within_its_budget(runtime, tmp_path):
-    """Three members with one backup. When two die at once, the partitions that only they had are refilled."""
+    """Three members with one backup. When two die at once, the partitions that only they had are refilled.
+
+    Before that, the node restarts, so its new feeder takes over a full map.
+    """
     addresses, members = free_addresses(3), []
     settings = {"LAUNCH": "false", "MAP_MB": "1", "HAZELCAST_CLIENTS": str(list(addresses))}
     environ = os.environ | {f"THREEFOLD_HAZELCAST__{key}": value for key, value in settings.items()}
@@ -104,6 +113,10 @@ def test_a_partitioned_cluster_of_the_users_own_is_fed_within_its_budget(runtime
             return len(shares) == 3 and all(shares) and sum(shares) == count
 
         eventually(is_shared_by_all)
+        cluster.kill([1])
+        cluster.start([1], quiet)
+        fill(cluster, map(str, range(500)))
+        wait_for_the_newest(cluster, the_map)
         for member in members[:2]:
             member.kill()
         fill(cluster, map(str, range(1_000)))

@@ -19,7 +19,10 @@ def test_a_split_map_is_reported_and_merges_and_brings_back_nothing_that_was_era
     With Hazelcast's defaults the first attempt to merge comes after 300 s, when this test has given up.
     """
     del runtime
-    with on_hosts(tmp_path, random.Random(1), 0.0) as stage, Client(stage.cluster.settings.facade.address) as api:
+    with (
+        on_hosts(tmp_path, random.Random(1), 0.0, facade_hosts=()) as stage,
+        Client(stage.cluster.settings.facade.address) as api,
+    ):
         wait_for_members(stage.cluster, 3)
         kept, *erased = map(api.send, ["kept", *["erased"] * 10])
         eventually(lambda: api.cluster()["hazelcast"]["entries"] == 11)
@@ -29,7 +32,7 @@ def test_a_split_map_is_reported_and_merges_and_brings_back_nothing_that_was_era
         eventually(
             lambda: [status.members for status in stage.cluster.status() if status.spec.member] == [2, 2, 1],
             timeout_s=180.0,
-            pause=lambda: time.sleep(1.0),
+            pause=lambda: time.sleep(2.0),
         )
         warning = f"the Hazelcast map is split: {members[0]} and {members[1]} do not see {members[2]}"
         eventually(lambda: (status := api.cluster())["safe"] and warning in str(status["warnings"]))
