@@ -13,7 +13,7 @@ from tests.systemd.network import Port
 
 AS_COLLECTOR = "export $(grep -v ^FACADE_URL /etc/threefold/collect.env)"
 WRITER = """systemd-run --unit=writer bash -c 'for ((n = 0; ; n++)); do
-    echo numbered-$HOSTNAME-$n >> /srv/app.log; sleep 0.5; done'"""
+    echo numbered-$HOSTNAME-$n >> /srv/app.log; sleep 1; done'"""
 JOB_LINES = 20
 JOB = f"""
 import logging, sys, threefold
@@ -31,7 +31,7 @@ def grow_and_fail(kind, name):
         story = Story(kind, name, stack)
         story.grow()
         durations_s = [story.cut_off_all_but(host) for host in reversed(story.hosts)]
-        story.replace_the_first_host()
+        story.replace(story.hosts[0])
         durations_s.append(story.cut_off_all_but(story.hosts[-1]))
         story.check_lines()
         return durations_s
@@ -88,8 +88,9 @@ class Story:
         self._await_safe()
         return took_s
 
-    def replace_the_first_host(self):
-        dead = self.hosts.pop(0)
+    def replace(self, dead):
+        """Destroy a host, and let a new machine take its place. That becomes the last of `hosts`."""
+        self.hosts.remove(dead)
         self._stop_writer(dead)
         self._await_lines()  # What its collector has not sent yet would die with the machine.
         dead.port.cut_off()
@@ -97,7 +98,7 @@ class Story:
         dead.remove()
 
         new = self._machine()
-        self._join(new, self.hosts[0], f"host --replace {address}")
+        self._join(new, self.hosts[-1], f"host --replace {address}")
         self.hosts.append(new)
         self._await_safe()
         known = "journalctl --unit=threefold-collect"

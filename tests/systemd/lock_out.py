@@ -57,6 +57,7 @@ class Theft(Story):
         # It serves with a certificate from the old CA. 60 is curl's exit code for a certificate that is not trusted.
         for machine in (*self.hosts, self.sender):
             machine.run(ready, code=60)
+        stolen.remove()
 
     def rotate_the_admin_token(self):
         first, second = self.hosts
