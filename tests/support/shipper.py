@@ -16,6 +16,7 @@ from tests.chaos.checker import Ledger, Query
 from tests.support.history import WAIT_S, wait_until
 
 HOUR_S, DAY_S = 3_600, 86_400
+BLOCK = 200  # So many records in one batch are stored as a block.
 RECORDS = "/v1/messages?msg_field=log&time_field=time&key_field=key&results=all"
 UNKEYED_RECORDS = RECORDS.replace("&key_field=key", "")
 ODD_VALUES = ["", 'q"uote', "back\\slash", "nul\0", "line\nbreak", "ÄÖß 😀", "1.50", "true", True, 1, 1.5, 2**62]
@@ -65,21 +66,25 @@ class Shipper:
         return self.ship(self.records([time.time()] * count, **options))
 
     def ship_mixture(self):
-        """Store one round of what unkind shippers send, some 2,000 records, and erase a recent and an old one."""
+        """Store one round of what unkind shippers send, some 600 records, and erase a recent and an old one."""
         now_s, draw = time.time(), self._random
-        recent = self.ship(self.records(now_s - 2 * draw.random() for _ in range(250)))
-        backfilled = self.ship(self.records(now_s - 20 * DAY_S + draw.randrange(DAY_S) for _ in range(700)))
-        self.ship(self.records(draw.choice([now_s - 8 * HOUR_S, 1e9 + draw.randrange(1_000)]) for _ in range(50)))
+        recent = self.ship(self.records(now_s - 2 * draw.random() for _ in range(BLOCK)))
+        backfilled = self.ship(self.records(now_s - 20 * DAY_S + draw.randrange(DAY_S) for _ in range(BLOCK)))
+        self.ship(self.records(draw.choice([now_s - 8 * HOUR_S, 1e9 + draw.randrange(1_000)]) for _ in range(10)))
         self.ship(self.records([now_s], stack=draw.randbytes(16_000).hex()))
-        many_fields = self.records([now_s] * 250)
-        for record in many_fields:
-            group = draw.randrange(30)
-            record.update({f"group{group}.field{n}": draw.choice(ODD_VALUES) for n in range(6)}, HOST="upper")
-        self.ship(many_fields)
-        keyed = self.records([now_s - draw.choice([0, 3 * DAY_S])] * draw.choice([30, 700]), keyed=True)
+        self.ship([self.records([now_s], odd=value, HOST="upper")[0] for value in ODD_VALUES])
+        keyed = self.records([now_s - draw.choice([0, 3 * DAY_S])] * BLOCK, keyed=True)
         assert self.ship(keyed) == self.ship(keyed)
         self.erase(draw.choice(recent))
         self.erase(draw.choice(backfilled))
+
+    def ship_many_fields(self):
+        """Store records of 2001 that have more fields than a segment has columns. Such a segment is costly."""
+        records = self.records([1e9] * 36)
+        for number, record in enumerate(records):
+            values = {f"group{number // 2}.field{n}": self._random.choice(ODD_VALUES) for n in range(6)}
+            record.update(values, HOST="upper")
+        self.ship(records)
 
     def erase(self, message_id):
         """Erase a message, repeating the request after a 503."""

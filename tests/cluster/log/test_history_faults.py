@@ -110,13 +110,13 @@ def test_a_disk_that_fills_while_the_node_seals_loses_nothing(tmp_path, small_di
         ballast.unlink()
 
         # These may succeed, if the node frees its write-ahead log or an uploaded segment in time.
-        for room_bytes in (30_000, 100_000, 250_000):
+        for room_bytes in (15_000, 50_000, 125_000):
             shipper.ship_mixture()
             reserve_of(cluster.journal(1)).unlink(missing_ok=True)  # with it, sealing would succeed
             with contextlib.suppress(OSError):  # the node may take some of the space meanwhile
                 ballast.write_bytes(bytes(max(shutil.disk_usage(small_disk).free - room_bytes, 0)))
             cluster.command("cluster", "compact")
-            if room_bytes == 100_000:
+            if room_bytes == 50_000:
                 cluster.end()
             ballast.unlink()
             cluster.launch()

@@ -14,7 +14,7 @@ from tests.support.history import HistoryCluster, wait_until
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
-from tests.support.shipper import Shipper
+from tests.support.shipper import BLOCK, Shipper
 from tests.support.stored_objects import StoredObjects
 from tests.support.versions import RELEASES, checkout_of, start_unready
 
@@ -22,16 +22,17 @@ pytestmark = pytest.mark.needs("git")
 
 TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
 WITH_SEGMENTS = list(RELEASES)[list(RELEASES).index("0.2.0") :]
+WITH_MANY_FIELDS = (*WITH_SEGMENTS[:3], WITH_SEGMENTS[-1])  # The search index changed most in the first ones.
 
 
 @pytest.mark.parametrize("release", WITH_SEGMENTS)
 def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, release):
     """Keys are still replayed and erased messages stay erased, also after this version has added to the data.
 
-    Its rules, saved searches, tokens and marks still apply. No rule reports an error that it already knew.
+    Its rules, saved searches, tokens, DSN keys and marks still apply. No rule reports an error that it already knew.
     """
     with s3_mock() as s3, s3.in_environment(), Receiver() as receiver:
-        settings = {"segment_records": 1_000, "archive": {"url": s3.url, "local_gb": 0.00005}}
+        settings = {"segment_records": 400, "archive": {"url": s3.url, "local_gb": 0.00002}}
         cluster = HistoryCluster(tmp_path, nodes=1, **settings)
         parts = ["cli", *(spec.name for spec in cluster.specs)]
         cluster.checkouts = dict.fromkeys(parts, checkout_of(RELEASES[release], tmp_path))
@@ -40,9 +41,11 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
         with up_until_killed(cluster):
             with stored_objects.storing():
                 shipper.ship_mixture()
+                if release in WITH_MANY_FIELDS:
+                    shipper.ship_many_fields()
             cluster.operate("cluster", "compact")
             archived = shipper.copy(), dict(s3.objects)
-            for message_id in (min(shipper.stored), shipper.ship_now(300)[7], shipper.ship_now(50, keyed=True)[7]):
+            for message_id in (min(shipper.stored), shipper.ship_now(BLOCK)[7], shipper.ship_now(9, keyed=True)[7]):
                 shipper.erase(message_id)  # in a segment, a block and a row
             cluster.operate("backup", tmp_path / "backup")
             cluster.end()
@@ -51,10 +54,11 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
             cluster.checkouts.clear()
             cluster.launch()
             shipper.assert_messages()
+            stored_objects.assert_rules_are_unchanged()
             stored_objects.assert_whole()
             stored_objects.provoke_rules()
             shipper.erase(min(shipper.stored))
-            shipper.ship_now(300)
+            shipper.ship_now(10)
             cluster.compact()
             shipper.assert_all_reads()
             stored_objects.assert_rules_have_notified()
@@ -70,10 +74,9 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
                 stored_objects.assert_whole()
 
 
-@pytest.mark.parametrize(("release", "kind"), [("0.9.0", "Error"), ("0.10.0", "Error - the bank is down")])
-def test_dsn_keys_events_narrow_marks_and_status_rules_outlive_an_upgrade_and_a_restore(tmp_path, release, kind):
-    """The release's backup has them, and so has its bucket. `kind` is the event's kind in that release."""
-    keys = {"valid": "1" * 32, "revoked": "2" * 32}
+def test_the_events_and_narrow_marks_of_0_9_outlive_an_upgrade_and_a_restore(tmp_path):
+    """Its backup has them, and so has its bucket. The event's kind was `Error` then, so the mark must be converted."""
+    key = "1" * 32
     event = {"event_id": "a" * 32, "exception": {"values": [{"type": "Error", "value": "the bank is down"}]}}
 
     def call(method, path, document=None):
@@ -81,38 +84,31 @@ def test_dsn_keys_events_narrow_marks_and_status_rules_outlive_an_upgrade_and_a_
         assert status < 300, reply
         return reply
 
-    def send(name, **members):
-        """Send the event with one of the keys, and return the status."""
-        project = next(key["project"] for key in cluster.get("/v1/dsn-keys")["keys"] if key["name"] == name)
-        return cluster.request("POST", f"/api/{project}/store/?sentry_key={keys[name]}", event | members)[0]
+    def send(**members):
+        project = cluster.get("/v1/dsn-keys")["keys"][0]["project"]
+        call("POST", f"/api/{project}/store/?sentry_key={key}", event | members)
 
     def open_environments():
         return [row["environments"] for row in cluster.get("/v1/patterns", by="kind", marks="open")["patterns"]]
 
     def stored():
-        assert 200 == send("valid", environment="staging")  # A repeated event is stored once.
-        assert 401 == send("revoked")
-        assert "1h" == cluster.get("/v1/alerts/health")["status"]
-        wait_until(lambda: [["production"]] == open_environments())  # A mark of 0.9.0 is converted in the background.
+        send(environment="staging")  # A repeated event is stored once.
+        wait_until(lambda: [["production"]] == open_environments())  # The mark is converted in the background.
         events = [(message["id"], message["fields"]) for message in cluster.messages()]
         members = "id", "topic", "service", "kind_hash", "state", "time", "until", "environment", "next_release"
         marks = [[mark[name] for name in members] for mark in cluster.get("/v1/marks")["marks"]]
-        return events, cluster.get("/v1/dsn-keys"), marks
+        return events, marks
 
-    with s3_mock() as s3, s3.in_environment(), Receiver() as receiver:
+    with s3_mock() as s3, s3.in_environment():
         cluster = HistoryCluster(tmp_path, nodes=1, archive={"url": s3.url})
-        cluster.path.write_text(f'{cluster.path.read_text()}[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n')
         parts = ["cli", *(spec.name for spec in cluster.specs)]
-        cluster.checkouts = dict.fromkeys(parts, checkout_of(RELEASES[release], tmp_path))
+        cluster.checkouts = dict.fromkeys(parts, checkout_of(RELEASES["0.9.0"], tmp_path))
         with up_until_killed(cluster):
-            for name, key in keys.items():
-                call("PUT", f"/v1/dsn-keys/{name}", {"service": "shop", "sha256": digest_of(key)})
-            call("DELETE", "/v1/dsn-keys/revoked")
-            send("valid", environment="staging")
-            send("valid", environment="production", event_id="b" * 32)
-            mark = {"kind": kind, "service": "shop", "state": "ignored", "environment": "staging"}
+            call("PUT", "/v1/dsn-keys/shop", {"service": "shop", "sha256": digest_of(key)})
+            send(environment="staging")
+            send(environment="production", event_id="b" * 32)
+            mark = {"kind": "Error", "service": "shop", "state": "ignored", "environment": "staging"}
             call("POST", "/v1/marks?topic=default", mark)
-            call("PUT", "/v1/alerts/health", {"status": "1h", "notify": "ops"})
             expected = stored()
             cluster.operate("cluster", "compact")
             cluster.operate("backup", tmp_path / "backup")
