@@ -12,9 +12,10 @@ from tests.support.versions import PREVIOUS, RELEASES, newest_changes
 
 # The changelog names a case as in `<!-- replay: errors/marks errors/open -->`.
 INTENDED = set(" ".join(re.findall(r"<!--\s*replay:(.*?)-->", newest_changes(), re.DOTALL)).split())
+# The rules of every release are in test_history_upgrade.py, and its collector's state is in test_collector_upgrades.py.
 UPGRADES = {
-    "rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0"],
-    "collected": ["0.4.0", "0.6.0", "0.9.0", "0.10.0"],
+    "rules": ["0.3.0", "0.11.0"],
+    "collected": ["0.4.0", "0.10.0"],
     "logql": ["0.5.0"],
     "errors": ["0.9.0", "0.10.0", "0.11.0"],
 }
