@@ -465,7 +465,9 @@ def store(host, label, *, erasures):
 
 
 def record(label, number):
-    word = "doomed" if number >= KEPT else "needle" if number % 1_000 == 7 else "hay"
+    if number >= KEPT:
+        return {"msg": "doomed"}
+    word = "needle" if number % 1_000 == 7 else "hay"
     fields = {"host": f"web-{number % 7}", "order": number, "client": f"10.0.0.{number % 200}"}
     return {"msg": f"{label} {word} {number}", "fields": fields | {"level": "error" if number % 9 else "info"}}
 

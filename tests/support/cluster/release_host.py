@@ -10,8 +10,10 @@ from sqlite3 import connect
 import urllib3
 
 from scripts.client import Client
+from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
 from tests.support.commands import threefold
+from tests.support.forking import templates
 from tests.support.history import WAIT_S
 from tests.support.served import Foreground, wait_until_in_sync
 
@@ -40,7 +42,8 @@ class Host:
 
     def start(self, checkout, label):
         options = "--host", self.address, "--data", self.data, "--secrets", self.folder / "secrets"
-        command = [sys.executable, "-m", "scripts.cli", "serve", *options]
+        python_m = templates.python_m() if checkout == ROOT else [sys.executable, "-m"]
+        command = [*python_m, "scripts.cli", "serve", *options]
         self.running = Foreground(command, self.folder / f"{label}.log", cwd=checkout, env=os.environ | self._environ)
         self.running.wait_for("ready")
         wait_until_in_sync(self.address, token=self._token)
