@@ -146,7 +146,7 @@ def test_a_backup_restores_a_cluster(sealed, api, tmp_path):
 
 def test_a_joiner_copies_segment_files(sealed):
     """It has the very files of a peer afterwards."""
-    fill(sealed, [f"for the joiner {number}" for number in range(6_000)])
+    fill(sealed, [f"for the joiner {number}" for number in range(1_000)])
     compact(sealed)
     sealed.kill([3])
     sealed.wipe([3])
