@@ -12,7 +12,7 @@ from pathlib import Path
 
 from scripts.launcher.background_processes import ROOT
 from tests.grouping import recording
-from tests.grouping.replay import replay, serving
+from tests.grouping.replay import replay, serving, settings_for
 from tests.grouping.score import OWN_ROW, VERDICTS, judge
 from tests.support.versions import checkout_of
 
@@ -35,7 +35,7 @@ def main():
     programs = {name: narrowed(programs[name], options.only) for name in options.names or programs}
     with tempfile.TemporaryDirectory() as folder:
         checkout = checkout_of(options.commit, Path(folder)) if options.commit else ROOT
-        with serving(Path(folder), checkout) as address:
+        with serving(Path(folder), checkout, settings_for(programs)) as address:
             listed = replay(address, programs)
     bugs = [bug for name in programs for bug in judge(name, programs[name], listed[name])]
 

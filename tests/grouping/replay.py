@@ -72,8 +72,16 @@ def _free_port():
     return all(is_free(f"127.0.0.1:{port + offset}") for offset in SERVE_PORTS) and port
 
 
+def settings_for(names):
+    """The settings of a host that has a topic for each of these programs."""
+    return SETUP + "".join(f"[topics.{name}]\n" for name in names)
+
+
 def replay(address, programs):
-    """Store the triggers of each program under a service of its name, and return its `Listed` records, by program."""
+    """Store the triggers of each program, and return its `Listed` records, by program.
+
+    A program's name is its service, and also its topic, so that the query of a row reads no other program's records.
+    """
     # All requests can be repeated safely, and a busy machine may cause a 503.
     retries = urllib3.Retry(8, allowed_methods=None, status_forcelist=[503], backoff_factor=0.2)
     http = urllib3.connection_from_url(f"http://{address}", maxsize=CONNECTIONS, timeout=LONGEST_S, retries=retries)
@@ -100,15 +108,17 @@ def _send(http, service, triggers):
             fields = source | {TRIGGER: str(number)}
             chunks.append({"data": data, "head": head, "is_first": not chunks, "fields": fields})
     if chunks:
-        answer = _call(http, "POST", "/v1/collect?tz=UTC", json={"key": secrets.token_hex(16), "chunks": chunks})
+        body = {"key": secrets.token_hex(16), "chunks": chunks}
+        answer = _call(http, "POST", f"/v1/collect?tz=UTC&topic={service}", json=body)
         assert len(log) == sum(chunk["taken"] for chunk in answer["chunks"]), answer
         assert not any("rejected" in chunk or "refused" in chunk for chunk in answer["chunks"]), answer
 
     key = secrets.token_hex(16)
-    settings = {"service": service, "sha256": hashlib.sha256(key.encode()).hexdigest(), "rate": 1_000_000}
+    digest = hashlib.sha256(key.encode()).hexdigest()
+    settings = {"service": service, "topic": service, "sha256": digest, "rate": 1_000_000}
     keys = _call(http, "PUT", f"/v1/dsn-keys/{service}", json=settings)["keys"]
     (project,) = (listed["project"] for listed in keys if listed["name"] == service)
-    logged = {int(message["fields"][TRIGGER]): message["time"] for message in _messages(http, f"@service={service}")}
+    logged = {int(message["fields"][TRIGGER]): message["time"] for message in _messages(http, service, "")}
     for number, trigger in enumerate(triggers):
         for envelope in trigger.envelopes:
             dated = _dated(envelope, logged[number]) if number in logged else envelope
@@ -137,13 +147,13 @@ def _read(http, service, triggers):
         for envelope in trigger.envelopes
         for _headers, payload in items_of(envelope)[1]
     }
-    search = {"q": f"{ERRORS} @service={service}", "by": "kind", "marks": "open", "top": 1000}
+    search = {"q": f"{ERRORS} @service={service}", "topic": service, "by": "kind", "marks": "open", "top": 1000}
     answer = _call(http, "GET", "/v1/patterns", fields=search)
     assert not answer.get("approximate"), answer.get("note")
     assert not answer.get("more_patterns")
     listed = []
     for number, row in enumerate(answer["patterns"]):
-        messages = list(_messages(http, row["query"]))
+        messages = list(_messages(http, service, row["query"]))
         assert row["messages"] == len(messages), f"The query of a row finds other records than it counts: {row}"
         for message in messages:
             fields = message["fields"]
@@ -156,10 +166,10 @@ def _read(http, service, triggers):
     return listed
 
 
-def _messages(http, query):
+def _messages(http, topic, query):
     cursor = {}
     while True:
-        page = _call(http, "GET", "/v1/messages", fields={"q": query, "limit": 1000, **cursor})
+        page = _call(http, "GET", "/v1/messages", fields={"q": query, "topic": topic, "limit": 1000, **cursor})
         yield from page["messages"]
         if not page["next"]:
             return
