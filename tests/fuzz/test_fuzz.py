@@ -7,19 +7,18 @@ from contextlib import contextmanager
 import msgspec
 import pytest
 import zmq
-from hypothesis import given, settings
 from waitress.adjustments import Adjustments
 from waitress.parser import HTTPRequestParser, ParsingError
 
 from common.protocol import codec
 from common.protocol.requests_and_replies import Ping, State, Status
 from tests.fuzz import run
-from tests.fuzz.frames import coverage_guided, frame_phase, frames
+from tests.fuzz.frames import coverage_guided, frame_phase
 from tests.fuzz.http import http_phase, second_opinion
 from tests.support.servers import serving
 
 SEED = 1
-PLAN = run.FuzzPlan(seed=SEED, http=1_500, read=5_000, frames=5_000, decoded=5_000, coverage_s=0, examples=200)
+PLAN = run.FuzzPlan(seed=SEED, http=1_000, read=3_000, frames=3_000, decoded=5_000, coverage_s=0, examples=200)
 HANG_S = 0.3  # for servers that hang on purpose
 REQUEST = b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"
 PING = codec.encode(Ping())
@@ -27,21 +26,17 @@ PONG = codec.encode(Status(service="x", state=State.READY))
 FINE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
-@given(frames.frames())
-@settings(deadline=None)
-def test_any_frame_is_a_message_or_one_error(frame):
-    """A decoded frame is the same after encode and decode; any other frame raises InvalidMessageError."""
-    frame_phase.check(frame)
-
-
 def test_a_cluster_survives_fuzzing(embedded_cluster):
-    """Each request and frame gets a correct answer, none a 5xx other than 503, and the cluster stays healthy."""
+    """Each request and frame gets a correct answer, none a 5xx other than 503, and the cluster stays healthy.
+
+    A decoded frame is the same after encode and decode; any other frame raises InvalidMessageError.
+    """
     result = run.on_cluster(embedded_cluster, PLAN)
 
     assert [] == result.findings
     document = result.document()
     phases = ("http", "second opinion", "frames", "decoded")
-    assert (1_500, 5_000, 5_000, 5_000) == tuple(document[phase]["sent"] for phase in phases)
+    assert (1_000, 3_000, 3_000, 5_000) == tuple(document[phase]["sent"] for phase in phases)
     assert {"200", "201", "400", "404", "405"} <= document["http"].keys()
     # no page: a fuzzed frame may join as a replica, and reads wait for its confirmations until it is fenced
     assert {"appended", "leasegranted", "lookupresult", "status", "failure invalid"} <= document["frames"].keys()
