@@ -149,6 +149,8 @@ class ModelLog:
             case Tabulate():
                 error = self._error(request.search)
                 reply = Tabulated(rows=b"[]", refusal=error) if error else await self._tables.page(request)
+            case Read():
+                reply = await self._remembered(replace(request, ticket=0), lambda scanner: scanner.scan(request))
             case _:
                 reply = await Scanner(self.journal).scan(request)
         return reply

@@ -25,6 +25,7 @@ SENDER = "sender"
 HEARTBEAT_S = 60
 STEP_S = 5
 CALM_S = 420  # enough for the merge, the last window, and the wait for late records
+QUIET_S = 65  # longer than a step of `hosts`, and than the time for which a firing is held back after a merge
 
 
 class CutTrial:
@@ -70,6 +71,21 @@ class CutTrial:
             await asyncio.sleep(self._chance.uniform(0, self.merge_step_s))
             world.unmerged.remove(host_and_origin)
             world.replicate()
+
+    async def calm_down(self, limit_s=CALM_S):
+        """Wait until every alert of `hosts` has ended and nothing has waited or been sent for QUIET_S, or the limit."""
+        quiet_s, sent = 0, None
+        for _ in range(limit_s // STEP_S):
+            await asyncio.sleep(STEP_S)
+            before, sent = sent, len(self.world.receivers.requests)
+            quiet_s = quiet_s + STEP_S if sent == before and self._is_idle() else 0
+            if quiet_s >= QUIET_S:
+                return
+
+    def _is_idle(self):
+        reports = [rule for service in self.world.services.values() for rule in service.report("").rules]
+        is_busy = any(report.pending or (report.name == "hosts" and report.firing) for report in reports)
+        return bool(reports) and not is_busy
 
     def alerts(self):
         """For each receiver, whether each alert that has paged is still open, by rule and group."""

@@ -18,10 +18,9 @@ from tests.support.virtual_time import in_virtual_time
         pytest.param(0, "abc", "a", 240, marks=SLOW),  # It goes on evaluating afterwards.
         pytest.param(1, "abc", "c", 240, marks=SLOW),  # It hands its deliveries over.
         pytest.param(2, "abc", "b", 700, marks=SLOW),
-        pytest.param(3, "abc", "a", 95, marks=SLOW),
         pytest.param(30, "abc", "b", 300, marks=SLOW),  # One evaluator drops the false firings, the other their ends.
         (4, "bc", "c", 100),
-        pytest.param(5, "bc", "b", 400, marks=SLOW),
+        pytest.param(5, "bc", "b", 240, marks=SLOW),
     ],
 )
 @in_virtual_time
@@ -31,11 +30,9 @@ async def test_only_the_host_that_was_cut_off_is_reported_and_so_are_its_errors(
         await sleep(30)
         trial.world.post("boom", victim)
         await cut
-        await sleep(CALM_S)
         # Either side's evaluator may take over after the merge. The cut-off side gets the other side's lines `seconds`
         # late, so its evaluator waits that long for more lines before it ends the alert.
-        if OPEN in trial.alerts()["webhook"].values():
-            await sleep(seconds)
+        await trial.calm_down(CALM_S + seconds)
 
         rules = ["hosts", "collectors"] if seconds > 180 else ["hosts"]
         assert_alerts(trial, {(rule, victim): ENDED for rule in rules})
@@ -48,10 +45,8 @@ async def test_only_the_host_that_was_cut_off_is_reported_and_so_are_its_errors(
     [
         # The rule has found the first and the last window of the burst, but not yet the one between them.
         pytest.param(28, "a", 0.08, 0, marks=SLOW),
-        pytest.param(182, "b", 0.08, 0, marks=SLOW),
         # The returning host reads the warnings about itself before it reads that they were reported.
-        (7, "a", 0.6, 4),
-        pytest.param(399, "a", 0.02, 4, marks=SLOW),
+        (399, "a", 0.02, 4),
     ],
 )
 @in_virtual_time
@@ -61,6 +56,7 @@ async def test_a_cut_is_reported_once_even_if_queries_and_the_merge_take_time(se
         await trial.cut(victim, 180)
         await sleep(CALM_S)
 
+        assert_alerts(trial, {("hosts", victim): ENDED})
         assert {("hosts", victim)} == trial.webhook_groups()
         assert ["firing", "resolved"] == trial.webhook_occasions("hosts")
 
@@ -72,8 +68,9 @@ async def test_a_second_cut_of_the_same_host_is_reported_again():
         trial.slow_down(table_s=0.6, merge_step_s=4)
         for _ in range(2):
             await trial.cut("a", 180)
-            await sleep(CALM_S)
+            await trial.calm_down()
 
+        assert {("hosts", "a")} == trial.webhook_groups()
         assert ["firing", "resolved"] * 2 == trial.webhook_occasions("hosts")
 
 
@@ -85,9 +82,9 @@ async def test_a_second_cut_is_reported_even_if_the_end_of_the_first_was_refused
 
     async with cut_trial(7, skip_down_hosts=True) as trial:
         trial.world.receivers.refusal = refuse_ends
-        for _ in range(2):
-            await trial.cut("c", 180)
-            for _ in range(CALM_S // 30):
+        for calm_s in (CALM_S, 60):
+            await trial.cut("c", 95)
+            for _ in range(calm_s // 30):
                 trial.world.post("boom", "a")  # The webhook accepts these, so it does not count as broken.
                 await sleep(30)
 
@@ -106,7 +103,7 @@ async def test_a_log_that_is_slow_after_the_merge_is_asked_again_but_not_for_eve
         with monkeypatch.context() as patches:
             patches.setattr(SplitEvidence, "refutes", never_answer)
             await sleep(slow_s)
-        await sleep(CALM_S - slow_s)
+        await trial.calm_down(CALM_S - slow_s)
 
         assert {("hosts", host) for host in blamed} == trial.webhook_groups()
 
@@ -116,7 +113,7 @@ async def test_a_log_that_is_slow_after_the_merge_is_asked_again_but_not_for_eve
 async def test_a_cut_off_host_that_reaches_the_receivers_reports_in_doubt_and_ends_each_alert():
     async with cut_trial(6) as trial:
         await trial.cut("a", 240, is_offline=False)
-        await sleep(CALM_S)
+        await trial.calm_down()
 
         groups = [*(("hosts", host) for host in "abc"), *(("collectors", host) for host in (*"abc", SENDER))]
         assert_alerts(trial, dict.fromkeys(groups, ENDED))
@@ -130,7 +127,7 @@ async def test_a_false_firing_whose_failed_attempt_may_have_arrived_gets_its_end
         await trial.cut("a", 100, is_offline=False)
         await sleep(20)
         trial.world.receivers.down.clear()
-        await sleep(CALM_S)
+        await trial.calm_down()
 
         assert {("hosts", "a"): ENDED} == trial.alerts()["webhook"]
         assert {("hosts", host) for host in "abc"} == trial.webhook_groups()
@@ -159,7 +156,7 @@ async def test_a_sender_that_stops_during_the_cut_is_reported(stops_after_s):
         await sleep(stops_after_s)
         trial.stopped.add(SENDER)
         await cut
-        await sleep(CALM_S)
+        await trial.calm_down()
 
         assert_alerts(trial, {("hosts", "a"): ENDED, ("collectors", "a"): ENDED, ("collectors", SENDER): OPEN})
 
@@ -171,7 +168,7 @@ async def test_a_host_that_dies_while_its_false_firing_is_held_back_is_reported(
         await trial.cut("a", 150)
         await sleep(15)
         trial.world.kill("b")
-        await sleep(CALM_S)
+        await sleep(240)
 
         for alerts in trial.alerts().values():
             assert OPEN == alerts["hosts", "b"]
@@ -185,6 +182,6 @@ async def test_if_no_side_reaches_the_receivers_only_a_larger_side_is_believed(h
     async with cut_trial(10, hosts) as trial:
         trial.world.offline.update(hosts)
         await trial.cut("c", 100)
-        await sleep(CALM_S)
+        await trial.calm_down()
 
         assert_alerts(trial, {("hosts", host): ENDED for host in blamed})

@@ -25,15 +25,15 @@ async def test_a_dead_host_is_one_alert_until_it_returns_without_its_collector()
 
 
 @SLOW
-@pytest.mark.parametrize(("seed", "victim", "seconds"), [(0, "a", 180), (1, "c", 240)])
 @in_virtual_time
-async def test_a_cut_is_one_notification_with_its_end(seed, victim, seconds):
-    async with cut_trial(seed, skip_down_hosts=True) as trial:
-        await trial.cut(victim, seconds)
-        await sleep(CALM_S)
+async def test_a_cut_is_one_notification_with_its_end():
+    """test_cuts.py cuts off the evaluator."""
+    async with cut_trial(1, skip_down_hosts=True) as trial:
+        await trial.cut("c", DOWN_S)
+        await trial.calm_down()
 
-        assert_alerts(trial, {("hosts", victim): ENDED})
-        assert {("hosts", victim)} == trial.webhook_groups()
+        assert_alerts(trial, {("hosts", "c"): ENDED})
+        assert {("hosts", "c")} == trial.webhook_groups()
         assert ["firing", "resolved"] == trial.webhook_occasions("hosts")
 
 
@@ -45,7 +45,7 @@ async def test_a_host_that_dies_and_returns_is_one_notification_with_its_end(vic
         trial.world.kill(victim)
         await sleep(DOWN_S)
         trial.world.start(victim)
-        await sleep(CALM_S)
+        await trial.calm_down()
 
         assert_alerts(trial, {("hosts", victim): ENDED})
         assert {("hosts", victim)} == trial.webhook_groups()

@@ -5,20 +5,22 @@ import pytest
 from tests.simulation.alerts import faults, mutants
 from tests.simulation.alerts.run import run
 
-ROUNDS = {
-    "operations": [(faults.power_cut, faults.backfill), (faults.upgrade, faults.mute, faults.edit, faults.erasure)],
-    "receivers": [(faults.outage, faults.slow_receiver), (faults.takeover, faults.refusing_receiver)],
-    "hosts": [
-        (faults.dead_receiver, faults.wrong_clock, faults.full_disk),
-        (faults.split,),
-        (faults.restore, faults.wrong_clocks),
-    ],
+# The seed and the rounds of each run. A round costs more than the one before it, because the log has grown.
+RUNS = {
+    "operations": (
+        0,
+        [(faults.power_cut, faults.backfill), (faults.upgrade, faults.mute, faults.edit, faults.erasure)],
+    ),
+    "receivers": (1, [(faults.outage, faults.slow_receiver), (faults.takeover, faults.refusing_receiver)]),
+    "broken parts": (2, [(faults.dead_receiver, faults.wrong_clock, faults.full_disk)]),
+    "split": (4, [(faults.split,)]),
+    "restore": (3, [(faults.restore, faults.wrong_clocks)]),
 }
 
 
-@pytest.mark.parametrize(("seed", "name"), [*enumerate(ROUNDS)])
-def test_the_receivers_end_up_with_the_true_state_and_one_page_for_each_incident(seed, name):
-    assert [] == run(seed, ROUNDS[name])
+@pytest.mark.parametrize("name", RUNS)
+def test_the_receivers_end_up_with_the_true_state_and_one_page_for_each_incident(name):
+    assert [] == run(*RUNS[name])
 
 
 def test_each_planted_fault_still_has_its_place_in_the_product():
