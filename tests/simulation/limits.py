@@ -62,11 +62,11 @@ class LimitRun:
             node.topics = self._settings(LIMIT_BYTES)
         simulation.start()
 
-    def play(self, steps):
-        """Fill the topics, take some STEPS or else random ones, and check at rest that the limits hold."""
+    def play(self, steps, count):
+        """Fill the topics, take some STEPS or else `count` random ones, and check at rest that the limits hold."""
         for topic in self._topics:
             self._store(topic, [4_000] * 65)
-        for step in steps or self._chance.choices(STEPS, k=7):
+        for step in steps or self._chance.choices(STEPS, k=count):
             if not steps and self._chance.randrange(3) == 0:
                 self._slow_down_one()
             self.result.faults.append(step)
@@ -241,13 +241,13 @@ class LimitRun:
         self.result.problems.append(f"a topic keeps {largest} bytes, over its limit")
 
 
-def run(seed):
-    """The Result of random steps."""
-    return run_steps(seed, (), has_topics=seed % 2 == 1, restarts_alone=seed % 4 >= 2)
+def run(seed, count=7):
+    """The Result of `count` random steps."""
+    return run_steps(seed, (), has_topics=seed % 2 == 1, restarts_alone=seed % 4 >= 2, count=count)
 
 
-def run_steps(seed, steps, *, has_topics, restarts_alone):
-    """The Result of some STEPS."""
+def run_steps(seed, steps, *, has_topics, restarts_alone, count=0):
+    """The Result of some STEPS, or else of `count` random ones."""
     with ending_all():
-        (limit_run := LimitRun(seed, has_topics, restarts_alone)).play(steps)
+        (limit_run := LimitRun(seed, has_topics, restarts_alone)).play(steps, count)
     return limit_run.result

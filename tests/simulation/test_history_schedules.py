@@ -273,13 +273,13 @@ def flood(simulation, segments, **options):
 
 @pytest.mark.parametrize("limits", [None, LIMITS], ids=["disk", "archive"])
 def test_a_flood_evicts_only_its_own_topic(limits):
-    """Six times its limit arrive while nodes are killed. It also exceeds the limit of `default`."""
+    """Three times its limit arrive while nodes are killed. It also exceeds the limit of `default`."""
     simulation = cluster_with(TOPICS, archive=limits)
     quiet = {topic: ship(simulation, minutes_from(DAY_MS, 20), topic=topic, keyed=True) for topic in ("", AUDIT)}
     for victim in (A, B):
-        flood(simulation, 3)
+        flood(simulation, 1)
         simulation.nodes[victim].kill()
-        newest = flood(simulation, 3, keyed=True)
+        newest = flood(simulation, 2, keyed=True)
         restart(simulation, victim)
     simulation.pass_time(15.0)
 

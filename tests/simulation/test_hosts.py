@@ -169,19 +169,14 @@ def test_any_host_serves_alone_after_its_restart(survivor):
 
 
 @pytest.mark.slow
-def test_a_seed_replays_exactly():
-    """Two runs of one seed are the same to the last write."""
-    assert host_runs.run(8, light=True) == host_runs.run(8, light=True)
-
-
-@pytest.mark.slow
 def test_no_change_of_the_hosts_breaks_a_promise():
     """Hosts join and are removed while others die, hang or are cut off; all end with one order of the registries."""
-    results = [host_runs.run(seed) for seed in range(SEEDS)]
+    results = [host_runs.run(seed, light=seed != 1) for seed in range(SEEDS)]
 
     assert {} == {result.seed: result.problems for result in results if result.problems}
     assert any(result.joins for result in results)
     assert any(result.removals for result in results)
+    assert results[0] == host_runs.run(0, light=True), "two runs of a seed must be the same to the last write"
 
 
 def founded_by(machine, *numbers):

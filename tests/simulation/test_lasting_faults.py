@@ -83,7 +83,7 @@ def _restart(*addresses, pause_s=0.5):
 def _in_turn(simulation):
     for address in NODES[:3]:
         _restart(address, pause_s=1.0)(simulation)
-        simulation.pass_time(DEFAULT.assemble_s + MARGIN_S)
+        simulation.until(simulation.is_safe, DEFAULT.assemble_s + MARGIN_S, 1.0)
 
 
 def _registry_restarts(simulation):
@@ -99,7 +99,6 @@ def _commit_fails(simulation):
 
 
 EVENTS = {
-    "nothing": lambda _simulation: None,
     "a commit of B fails": _commit_fails,
     "A restarts": _restart(A),
     "A and B restart": _restart(A, B),
@@ -109,6 +108,7 @@ EVENTS = {
     "the registry restarts": _registry_restarts,
     "all and the registry restart": lambda simulation: (_registry_restarts(simulation), _restart(A, B, C)(simulation)),
 }
+CALM_BEFORE = "the registry restarts"  # Its runs first check the fault without any event.
 NEED_A_REGISTRY = {"all restart", "each restarts in turn"}  # it founds the next in-sync set
 
 
@@ -124,8 +124,8 @@ def test_a_fault_that_lasts_stops_the_service_in_no_event(fault, registries):
 
 
 def registry_counts(fault, event):
-    """Faults of registries run with one registry and with two. The others alternate."""
-    if "registry" in fault:
+    """A fault of registries runs with one registry and with two if the event needs them. Other pairs alternate."""
+    if "registry" in fault and (event in NEED_A_REGISTRY or "registry" in event):
         return (1, 2)
     return (1 + ([*FAULTS].index(fault) + [*EVENTS].index(event)) % 2,)
 
@@ -142,8 +142,12 @@ def why_not_served(fault, event, registries):
     assert simulation.written("before", within_s=1.0)
     FAULTS[fault](simulation)
     simulation.written("under the fault", within_s=3.0)
+    problems = []
+    if event == CALM_BEFORE and not is_written(simulation, DEFAULT.assemble_s + MARGIN_S):
+        problems.append("no write before the event")
     EVENTS[event](simulation)
-    problems = [] if is_written(simulation, DEFAULT.assemble_s + MARGIN_S) else ["no write"]
+    if not is_written(simulation, DEFAULT.assemble_s + MARGIN_S):
+        problems.append("no write")
     simulation.pass_time(2.0)
     texts = simulation.read(within_s=5.0)
     if texts is None:

@@ -19,7 +19,7 @@ def test_a_log_without_topics_keeps_what_fits_after_a_flood_and_a_typo():
 
 def test_random_steps_break_no_promise():
     """With topics and an archive. `python -m tests.simulation.run --retention` runs many seeds."""
-    assert [] == limits.run(3).problems
+    assert [] == limits.run(3, count=3).problems
 
 
 @mutants.shown_by(

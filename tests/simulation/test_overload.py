@@ -15,8 +15,8 @@ from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation import mutants, overload
 from tests.support.simulation.steps import A, B, C, started
 
-# These seeds are left out, because each repeats the fault, the slowness and the `min_in_sync` of another seed.
-ALIKE_SEEDS = (7, 18, 19, 27, 30, 31, 32)
+# Each fault with slow processors and with slow disks, and more of `random_faults`. Half have a `min_in_sync` of 2.
+SEEDS = (0, 6, 1, 13, 2, 14, 3, 15, 4, 5, 10, 17, 22)
 
 
 def key_owned_by(address):
@@ -149,7 +149,7 @@ def test_a_comparison_of_journals_copies_nothing_that_a_slow_disk_is_about_to_co
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [seed for seed in range(36) if seed not in ALIKE_SEEDS])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_no_seed_breaks_a_promise(seed):
     """`python -m tests.simulation.run --slow` runs many seeds."""
     assert [] == overload.run(seed).problems

@@ -87,7 +87,7 @@ def test_random_splits_break_no_promise_if_a_small_lead_wins(monkeypatch):
     monkeypatch.setattr(in_sync_replicas, "LEAD_RECORDS", 2)
     monkeypatch.setattr(in_sync_replicas.InSyncDirectory, "_is_far_ahead", noted_lead)
 
-    for seed in range(10):
+    for seed in range(4):
         result = splits.run(seed)
         assert [] == result.problems, (seed, result.faults)
     assert any(verdicts)

@@ -7,6 +7,7 @@ from tests.support.processes import run_program
 
 SEEDS = (24, 25, 26, 28)  # each storage (seed % 3); the archive with both segment sizes, and with and without topics
 REPLAYED = 25  # has an archive
+LIGHT = 24  # Reads of its tiny segments cost much, so it gets a light load.
 
 
 @pytest.mark.sampled
@@ -20,7 +21,7 @@ def test_a_few_seeds_break_no_promise(seed):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_seed_breaks_a_promise(seed):
     """Processes die, hang and stand still, networks split, disks fill up and are lost, and the bucket fails."""
-    result = run_seed(seed)
+    result = run_seed(seed, light=seed == LIGHT)
 
     assert [] == result.problems
     assert result.acknowledged
