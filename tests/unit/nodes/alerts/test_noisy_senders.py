@@ -145,8 +145,18 @@ async def test_an_incident_that_reaches_one_service_after_another_is_still_one_s
 
 @pytest.mark.slow
 @in_virtual_time
-async def test_three_servers_are_named_within_a_minute_while_a_page_sends_all_it_may_for_ten():
-    per_minute = WEB_RATE * 11  # A key may send ten logs for each event.
+async def test_three_servers_are_named_within_a_minute_while_a_page_sends_all_it_may_for_ten(monkeypatch):
+    """The page's rate and all limits on kinds are a twentieth of the real ones."""
+    for module, limit in (
+        (known_kinds, "MOST_FORMS"),
+        (new_message_kinds, "CANDIDATES"),
+        (new_message_kinds, "NAMED_KINDS"),
+        (seen_message_kinds, "STORED_DIGESTS"),
+        (delivery_backlog, "GATHER_KINDS"),
+    ):
+        monkeypatch.setattr(module, limit, getattr(module, limit) // 20)
+    per_minute = WEB_RATE * 11 // 20  # A key may send ten logs for each event.
+    assert 10 * per_minute > 3 * known_kinds.MOST_FORMS
     errors = {3: ("billing", LEDGER), 290: ("mail", "the relay has refused it"), 575: ("search", "the index is gone")}
     logged_ms = {}
     async with AlertWorld() as world:
