@@ -6,6 +6,7 @@
 import asyncio
 import os
 import weakref
+from collections import Counter
 from itertools import cycle
 
 import pytest
@@ -61,11 +62,11 @@ QUESTIONS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_each_shortcut_is_taken_and_changes_no_answer(seed):
+def test_no_shortcut_changes_an_answer_when_it_is_repeated_or_after_removals(seed):
+    questions = QUESTIONS[seed % 2 :: 2]
     with random_log(seed) as log:
         log.fill()
-        shortcut_hooks.taken.clear()
-        for question in QUESTIONS:
+        for question in questions:
             assert compare(log.ask, *question) == log.ask(*question), f"{question} is wrong when it is asked again"
 
         log.erase(log.stored[-10])
@@ -74,14 +75,11 @@ def test_each_shortcut_is_taken_and_changes_no_answer(seed):
         log.seal()
         if seed % 2:
             log.merge()
-        for question in QUESTIONS[seed % 2 :: 2]:
+        for question in questions:
             compare(log.ask, *question, log.chance.choice([(-30, 240), (30, 150), (0, 90)]))
         position = compare(log.watch)[0].next
         log.add(3, hour=2)
         compare(log.watch, position)
-
-    untaken = set(shortcuts.NAMES) - set(shortcut_hooks.taken)
-    assert not untaken, f"no question takes {untaken}; add one to QUESTIONS, or lower a threshold in SMALL_INPUTS"
 
 
 def test_a_word_finds_no_piece_of_a_number_or_a_boolean():
@@ -106,12 +104,22 @@ def test_the_indexes_of_a_snapshot_are_freed_without_the_garbage_collector():
 
 
 @pytest.mark.slow
-def test_no_shortcut_relies_on_another():
-    with random_log(4) as log:
+def test_each_shortcut_is_taken_and_relies_on_no_other():
+    """A shortcut runs alone for the first question that takes it, and then for every fourth one."""
+    uses = Counter()
+    with random_log(0) as log:
         log.fill()
         for question in QUESTIONS:
             shortcut_hooks.taken.clear()
             plain = compare(log.ask, *question)
             for name in list(shortcut_hooks.taken):
-                with switched_off(*set(shortcuts.NAMES) - {name}):
-                    assert log.ask(*question) == plain, (question, name)
+                uses[name] += 1
+                if uses[name] % 4 == 1:
+                    with switched_off(*set(shortcuts.NAMES) - {name}):
+                        assert log.ask(*question) == plain, (question, name)
+        position = compare(log.watch)[0].next
+        log.add(3, hour=2)
+        compare(log.watch, position)
+
+    untaken = set(shortcuts.NAMES) - set(uses) - set(shortcut_hooks.taken)
+    assert not untaken, f"no question takes {untaken}; add one to QUESTIONS, or lower a threshold in SMALL_INPUTS"

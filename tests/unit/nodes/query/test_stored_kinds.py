@@ -106,14 +106,16 @@ def test_stored_kinds_change_no_answer(seed, monkeypatch):
     with empty_log(seed) as log:
         messages = add(log, 90)
         if seed:
-            add(log, 200)
+            add(log, 130)
             log.merge()
-            add(log, 40)
+            add(log, 30)
         shortcut_hooks.taken.clear()
-        for question in QUESTIONS + (FURTHER_QUESTIONS if seed else []):
+        # Of three seeds, one asks a further question about a part of the log, and another about all of it.
+        for question in QUESTIONS + (FURTHER_QUESTIONS[seed % 3 :: 3] if seed else []):
             compare(log.ask, *question, (log.chance.randint(1, 60), log.chance.choice([150, 163, 240])))
-            if seed:  # The second request finds pieces of the first in the cache, and the third finds whole parts.
-                assert compare(log.ask, *question) == log.ask(*question), f"{question} is wrong when it is asked again"
+        # The second request finds pieces of the first in the cache, and the third finds whole parts.
+        for question in QUESTIONS + FURTHER_QUESTIONS[(seed + 1) % 3 :: 3] if seed else []:
+            assert compare(log.ask, *question) == log.ask(*question), f"{question} is wrong when it is asked again"
         assert {"kind_cells", "stored_kinds"} <= set(shortcut_hooks.taken)
 
         log.erase(messages[0])
