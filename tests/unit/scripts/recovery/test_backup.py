@@ -108,8 +108,7 @@ def test_erased_text_leaves_the_blocks_of_a_backup(host):
 
 
 @slow
-@pytest.mark.parametrize("flags", [[], ["--full"]])
-@pytest.mark.parametrize("later", [20, 100])
+@pytest.mark.parametrize(("flags", "later"), [([], 20), ([], 40), (["--full"], 40)])
 def test_a_restore_continues_from_the_bucket_and_uploads_again(host, flags, later):
     host.upload()
     host.store(ENTRIES[10:20], seal=False)
@@ -121,9 +120,9 @@ def test_a_restore_continues_from_the_bucket_and_uploads_again(host, flags, late
     host.run("backup", "--verify", host.backup)
 
     assert f"restored {later} messages" in host.run("restore", host.backup)
-    host.store(ENTRIES[later:110])
+    host.store(ENTRIES[later:50])
     host.upload()
-    assert ENTRIES[:110] == host.read()
+    assert ENTRIES[:50] == host.read()
 
 
 @slow

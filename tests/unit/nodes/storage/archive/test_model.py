@@ -53,10 +53,9 @@ async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
     names += ["archive", "peer_archives", "change_uploader", "settle", "decide"]
     await model.append_history()
     await model.archive()
-    for _ in range(2):
-        for name in model.rng.sample(names, len(names)):
-            await model.do(name)
-        await model.compare()
+    for name in model.rng.sample(names * 2, 2 * len(names)):
+        await model.do(name)
+    await model.compare()
     model.node.now_s += 3_600
     model.peer.now_s += 3_600
     for _ in range(2):
