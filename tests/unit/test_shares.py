@@ -1,5 +1,6 @@
 """`make test` divides the test files among processes, and must leave none out."""
 
+import os
 import re
 import subprocess
 import sys
@@ -10,7 +11,8 @@ from scripts.launcher.background_processes import ROOT
 
 
 def output_of(*command):
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    environ = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}  # Their imports are most of a start.
+    return subprocess.run(command, cwd=ROOT, env=environ, capture_output=True, text=True, check=True).stdout
 
 
 @pytest.mark.slow

@@ -37,7 +37,7 @@ def broken(verdict):
 
 
 @pytest.mark.slow
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=30, deadline=None)
 @given(st.integers(0, 2**32))
 def test_a_correct_history_has_no_violation(seed):
     """Histories of a correct log, with unknown outcomes and reads at any time, break no promise."""

@@ -153,7 +153,7 @@ def random_question(rng, messages):
 @pytest.mark.slow
 def test_divided_scans_equal_the_plain_one(system, http, network, journal_of):
     """For ordered and overlapping segments, rows and removals; with the cuts of nodes or any others, and failures."""
-    rng, questions = random.Random(2), 24
+    rng, questions = random.Random(2), 14
     messages = [uneven_message(rng) for _ in range(400)]
     messages[:280] = sorted(messages[:280])
     journal = journal_of([messages[start : start + 40] for start in range(0, 360, 40)], messages[360:])

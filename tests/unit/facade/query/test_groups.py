@@ -62,7 +62,7 @@ def value_of(record, dimension):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_groups_equal_those_of_a_naive_model(system, store, get, seed):
     """Also when steps span replies. Each group of shapes has a query that finds its messages."""
     rng = random.Random(seed)

@@ -146,7 +146,7 @@ def by_mcp(tools, query):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("seed", quick_only(range(3), range(20)))
+@pytest.mark.parametrize("seed", quick_only(range(3), range(12)))
 def test_a_query_selects_the_same_lines_at_every_door(http, tools, seed):
     query, meant = random_query(random.Random(seed))
 

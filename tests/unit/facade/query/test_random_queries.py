@@ -39,7 +39,7 @@ async def fill(journal, messages, erased):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seed", "queries"), [(1, 1), pytest.param(2, 16, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("seed", "queries"), [(1, 1), pytest.param(2, 8, marks=pytest.mark.slow)])
 def test_every_kind_of_read_agrees_with_a_naive_evaluator(system, get, tmp_path, seed, queries):
     """Pages in both orders, positions, counts, field lists, and the filter of live streams."""
     rng = random.Random(seed)

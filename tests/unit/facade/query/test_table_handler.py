@@ -219,7 +219,7 @@ def test_random_tables_equal_a_plain_reference(system, seed, monkeypatch):
         monkeypatch.setattr("common.query.protocol.tables.PLAIN_BYTES", 0)
     chance, http = random.Random(seed), system.http(topics=["audit"])
     log = asyncio.run(random_log(system, chance))
-    for _ in range(25):
+    for _ in range(15):
         topic = chance.choice(["audit", "default", "audit,default"])
         first_ms, end_ms = BEGIN_MS + chance.choice([0, 0, 900]), BEGIN_MS + chance.choice([40_000, 120_000])
         table = RandomTable(

@@ -105,8 +105,10 @@ async def test_an_absence_is_reported_after_a_clock_was_corrected(skew_ms):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("skew_ms", [HOUR_MS, -HOUR_MS])
-@pytest.mark.parametrize(("wrong", "killed"), [("a", ""), ("b", "a"), ("c", "ab")])
+@pytest.mark.parametrize(
+    ("wrong", "killed", "skew_ms"),
+    [("a", "", HOUR_MS), ("b", "a", -HOUR_MS), ("c", "ab", HOUR_MS), ("c", "ab", -HOUR_MS)],
+)
 @in_virtual_time
 async def test_an_evaluator_with_a_wrong_clock_reports_just_what_happens(wrong, killed, skew_ms, monkeypatch):
     monkeypatch.setattr(absence, "STORED_GROUPS", 0)

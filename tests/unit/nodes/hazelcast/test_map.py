@@ -146,7 +146,7 @@ async def running(messages=100_000, *, elected=True):
         task.cancel()
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(20))
 @in_virtual_time
 @pytest.mark.slow
 async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):

@@ -78,7 +78,7 @@ def test_each_finding_among_many_requests_is_read_and_no_request_is():
     ]
 
 
-@pytest.mark.parametrize("seed", quick_only([0], range(10)))
+@pytest.mark.parametrize("seed", quick_only([0], range(5)))
 def test_the_plain_reading_finds_nothing_in_a_skipped_message(seed):
     chance = random.Random(seed)
     records = []

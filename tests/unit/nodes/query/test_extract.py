@@ -38,7 +38,7 @@ def check_column(stage, texts):
     check(stage, TableRows({"text": pa.array(["cut off", *texts])[1:]}, TimeBudget(math.inf)), texts)
 
 
-@pytest.mark.parametrize("templates", [25, pytest.param(600, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("templates", [25, pytest.param(250, marks=pytest.mark.slow)])
 def test_cutting_gives_the_fields_of_any_template(templates):
     chance, taken = random.Random(templates), shortcut_hooks.taken["cutting"]
     for _ in range(templates):

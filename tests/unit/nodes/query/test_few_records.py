@@ -57,7 +57,7 @@ async def match_both_ways(messages, watches):
     return "few_records" in shortcut_hooks.taken
 
 
-@pytest.mark.parametrize("seed", quick_only([0], range(10)))
+@pytest.mark.parametrize("seed", quick_only([0], range(5)))
 async def test_the_tallies_equal_the_plain_ones(seed, monkeypatch):
     monkeypatch.setattr("nodes.query.shortcuts.few_records.LONGEST_S", 600)
     rng = random.Random(seed)

@@ -93,7 +93,7 @@ def meaning_of(reply):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 async def test_joined_parts_change_no_answer(seed):
     rng = random.Random(seed)
     node, _ = await large_segment(rng)

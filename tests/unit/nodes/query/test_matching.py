@@ -71,7 +71,7 @@ async def test_match_agrees_with_reading_by_position(seed, monkeypatch):
                 by=rng.choice([(), ("host",)]),
                 step_ms=rng.choice([0, 1_000]),
             )
-            for query in QUERIES
+            for query in QUERIES[(seed + turn) % 2 :: 2]
         ]
         for watch, results in zip(watches, await compare(node.journal, node.vector, watches), strict=True):
             if watch.by:

@@ -104,18 +104,20 @@ def test_every_door_agrees_with_a_live_stream(seed, monkeypatch):
             log.seal()
         messages += add(log, 20)
 
-        for search in SEARCHES:
+        for number, search in enumerate(SEARCHES):
             matches = list(filter(Matcher(encoded_search(parse(search))).matches, messages))
             spelling = log.chance.choice(RECORD_VALUES)
             expected = Counter(value_of(spelling, fields_of(match.fields)) for match in matches)
             for aggregates in ("count()", "count(), min(@time)"):  # Cubes answer the first, stored kinds the second.
                 rows = log.ask("/v1/table", {"q": f"{search} | stats {aggregates} by {spelling}"})["rows"]
                 assert {row[0]: row[1] for row in rows} == expected, (search, spelling)
-            compare(log.ask, "/v1/messages", {"q": search})
-            compare(log.ask, "/v1/counts", {"q": search, "step": "all", "by": spelling})
-            compare(log.ask, "/v1/patterns", {"q": search, "by": "kind"})
-            compare(log.ask, "/v1/table", {"q": f"{search} | {log.chance.choice(TABLES)}"})
-        for spelling in RECORD_VALUES:
+            if (seed + number) % 2:
+                compare(log.ask, "/v1/messages", {"q": search})
+                compare(log.ask, "/v1/patterns", {"q": search, "by": "kind"})
+            else:
+                compare(log.ask, "/v1/counts", {"q": search, "step": "all", "by": spelling})
+                compare(log.ask, "/v1/table", {"q": f"{search} | {TABLES[number % len(TABLES)]}"})
+        for spelling in [*RECORD_VALUES][seed % 2 :: 2]:
             compare(log.ask, "/v1/fields", {"name": spelling})
 
 

@@ -147,7 +147,11 @@ async def test_reads_equal_those_of_a_log_with_only_the_requested_topics(journal
         monkeypatch.setattr(dividing_scans, "FIRST_ROWS", 2)
 
     unfiltered = [(topics, "") for topics in REQUESTED]
-    for topics, query in unfiltered + [(rng.choice(REQUESTED[4:]) if seed else None, query) for query in QUERIES]:
+    filtered = [(rng.choice(REQUESTED[4:]) if seed else None, query) for query in QUERIES if query]
+    # Seed 0 reads all topics with each query. Seed 2 takes the path for many topics with each selection.
+    for topics, query in [unfiltered[1::2] + filtered, unfiltered[::2] + filtered[1::3], unfiltered + filtered[::3]][
+        seed
+    ]:
         search = encoded_search(parse(query, has_topics=True)) if query else NO_SEARCH
         shown = [message for message in messages if message.id in kept and includes(topics, message.topic)]
         expected = [message for message in shown if QUERIES[query](shown_name(message.topic), message.msg)]

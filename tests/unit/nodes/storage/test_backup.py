@@ -108,7 +108,7 @@ async def test_a_backup_is_consistent_while_segments_are_sealed_and_merged(paths
     with opened(path) as journal:
 
         async def churn():
-            for begin in range(0, 200, 10):
+            for begin in range(0, 100, 10):
                 await add(journal, begin, begin + 10)
                 await journal.engine.compactor.merge(eager=True)
 

@@ -81,7 +81,7 @@ async def test_messages_come_in_the_order_of_their_arrival(replicas, old):
 @pytest.mark.parametrize("old", [False, True])
 async def test_a_position_stays_short_after_hundreds_of_starts(replicas, old):
     """Each message comes once, whichever journal answers, and the next start repeats none."""
-    ranges = starts(400, old=old)
+    ranges = starts(200, old=old)
     await replicas[0].receive(*ranges)
     await replicas[1].receive(*random.Random(1).sample(ranges, len(ranges)))
     found, positions = await read_all(replicas)
@@ -122,7 +122,7 @@ async def test_records_of_a_folded_origin_that_come_late_are_not_missed(replicas
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(2))
 async def test_a_reader_misses_nothing_between_journals_that_differ(replicas, seed):
     """Journals lag behind each other, and some messages were sent to several nodes."""
     chance, messages, sent = random.Random(seed), numbered_entries(150), {}

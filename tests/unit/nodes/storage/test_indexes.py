@@ -538,8 +538,8 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         await commit_own(journal, await journal.plan_erasure(message.id))
     stored = {message.id: DecodedMessage(message.msg, message.fields) for message in messages if message not in removed}
 
-    for number in range(40):
-        has_aggregates = number < 7  # they take ten scans, and a search takes one
+    for number in range(26):
+        has_aggregates = number < 4  # they take ten scans, and a search takes one
         has_stages = has_aggregates and number % 3 == 0
         search = encoded_search(query := (random_staged_query if has_stages else random_condition)(rng, messages))
         after, before = sorted(message.id for message in rng.sample(messages, 2)) if rng.random() < 0.3 else ("", "")

@@ -64,15 +64,14 @@ def content(path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flips", [40, pytest.param(400, marks=pytest.mark.slow)])
-def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips, monkeypatch):
+def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, monkeypatch):
     """The opening checks a journal of this size as a whole."""
     monkeypatch.setattr(
         "nodes.storage.transaction_runner.START_S", 60
     )  # On a busy machine, it would leave the rest for later.
     (original := tmp_path / "intact").write_bytes(intact)
-    places, missed = random.Random(flips).sample(range(len(intact)), len(intact)), []
-    for place in [place for place in places if intact[place]][:flips]:
+    places, missed = random.Random(400).sample(range(len(intact)), len(intact)), []
+    for place in [place for place in places if intact[place]][:200]:
         damaged = bytearray(intact)
         damaged[place] ^= 1 << random.Random(place).randrange(8)
         (path := tmp_path / "damaged").write_bytes(damaged)

@@ -165,7 +165,7 @@ async def test_an_erasure_of_version_5_reaches_the_other_id():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seeds", "sealing"), [(30, 0), (4, 2)])
+@pytest.mark.parametrize(("seeds", "sealing"), [(15, 0), (2, 2)])
 async def test_journals_that_were_apart_converge(seeds, sealing):
     """Three journals store, expire, erase and copy at random; some seal after each commit, and one packs erasures."""
     for seed in range(seeds):

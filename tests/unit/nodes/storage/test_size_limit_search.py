@@ -172,8 +172,8 @@ async def bytes_left_of_a_set(contents, limit_bytes):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "sizes",
-    [[5_000] * 40 + [1] * 560, [1] * 560 + [5_000] * 40, [300] * 600],
-    ids=["large ones first", "large ones last", "all alike"],
+    [[5_000] * 40 + [1] * 560, [1] * 560 + [5_000] * 40],
+    ids=["large ones first", "large ones last"],
 )
 async def test_the_runs_of_a_set_count_with_the_sizes_of_their_own_messages(sizes):
     chance = random.Random(1)

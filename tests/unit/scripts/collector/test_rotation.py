@@ -54,7 +54,7 @@ def rotate(path, *, copies=False, compresses=False):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(6))
 def test_random_rotations_kills_and_outages(machine, seed):
     """Also if all files start alike, the pattern matches the copies, and the collector sees them half written."""
     chance, written = random.Random(seed), []

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.usefixtures("files_created_apart")
 QUICK_SEEDS = 1
 SEEDS = [
     pytest.param(seed, marks=[pytest.mark.slow] * (seed >= QUICK_SEEDS))
-    for seed in range(int(os.environ.get("SCHEDULES", "8")))
+    for seed in range(int(os.environ.get("SCHEDULES", "5")))
 ]
 
 

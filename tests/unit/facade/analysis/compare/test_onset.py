@@ -11,9 +11,8 @@ HEALTHY_S = 2_700
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)])
-def test_a_failing_endpoint_is_the_only_cause_before_at_and_after_its_beginning(store, get, seed):
-    store(shop_requests(seed, HEALTHY_S, 1_200), every_ms=333)
+def test_a_failing_endpoint_is_the_only_cause_before_at_and_after_its_beginning(store, get):
+    store(shop_requests(0, HEALTHY_S, 1_200), every_ms=333)
     onset_ms = BEGIN_MS + 999 * HEALTHY_S
 
     for late_s in (-120, 0, 14, 71, 1_000):

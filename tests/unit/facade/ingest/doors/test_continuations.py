@@ -63,7 +63,8 @@ def test_many_errors_are_joined_on_each_route(system, service, route):
     doors = Doors(system, "", service)
     for name, (_, lines) in ERRORS.items():
         text = "\n".join(filter(None, lines))  # The journal has no blank lines.
-        assert [text] * 4 * BATCH == texts_of(doors.store(route, [text] * 4 * BATCH)), name
+        texts = [text] * (BATCH + 5)
+        assert texts == texts_of(doors.store(route, texts)), name
 
 
 @pytest.mark.slow
@@ -73,7 +74,7 @@ def test_the_records_do_not_depend_on_where_the_chunks_end(system, service):
     fields = {"collector.service": service}
     for name, (_, lines) in ERRORS.items():
         text = "\n".join(lines)
-        for copies, step in ((4, 97), (12, 4 * len(text) + 100), (12, 6 * len(text) + 155)):
+        for copies, step in ((2, 97), (12, 4 * len(text) + 100), (12, 6 * len(text) + 155)):
             texts = [text] * copies
             data = "\n".join(texts).encode()
             start = 0

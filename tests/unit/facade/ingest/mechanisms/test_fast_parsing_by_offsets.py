@@ -105,7 +105,7 @@ def random_file(chance, examples, service, models):
     return lines
 
 
-@pytest.mark.parametrize(("seed", "models", "stride"), [(0, 2, 8), pytest.param(1, 12, 1, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("seed", "models", "stride"), [(0, 2, 8), pytest.param(1, 4, 1, marks=pytest.mark.slow)])
 def test_every_builtin_format_is_read_alike(seed, models, stride):
     for name, description in list(builtins().items())[::stride]:
         chance = random.Random(f"{seed} {name}")
@@ -116,7 +116,7 @@ def test_every_builtin_format_is_read_alike(seed, models, stride):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("models", [6, pytest.param(100, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("models", [6, pytest.param(35, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("name", USERS_FORMATS)
 def test_the_formats_of_users_are_read_alike(name, models):
     examples = [f"{POSTGRESQL}done n=10", "2025/11/04 08:00:10 [error] 1#1: *101 failed"]

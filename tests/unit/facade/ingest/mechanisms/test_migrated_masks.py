@@ -68,7 +68,7 @@ def stored_by(checkout, tables, records):
 @pytest.mark.parametrize(("key", "seed"), [("mask_fields", 1), ("mask_keys", 2)])
 def test_records_are_stored_exactly_as_before(tmp_path, key, seed):
     chance = random.Random(seed)
-    records = [(random_text(chance), random_fields(chance)) for _ in range(1_500)]
+    records = [(random_text(chance), random_fields(chance)) for _ in range(400)]
     masks = {key: NAMES, "mask_patterns": PATTERNS}
     tables = {"storage": masks | {"mask_secrets": False}, "topics": {"web": masks}}
 

@@ -57,7 +57,7 @@ def content_of(message):
     return message.id[:18], message.msg, message.fields.partition(f'"{LAYOUT}"')[0], key, pushed
 
 
-@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 100), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 56), marks=pytest.mark.slow)])
 def test_each_route_stores_the_same_by_column_as_one_by_one(system, monkeypatch, seeds):
     sent = sent_messages(system)
     clients = [

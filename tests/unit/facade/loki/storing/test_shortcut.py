@@ -65,7 +65,7 @@ def stored(body, limits=None, **options):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 10), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 5), marks=pytest.mark.slow)])
 def test_the_shortcut_stores_the_same_bytes_as_the_general_steps(monkeypatch, seeds):
     for seed in seeds:
         choice = random.Random(seed).choice

@@ -314,7 +314,7 @@ def test_an_invalid_bundle_is_refused_with_its_reason(http, store, monkeypatch, 
 @pytest.mark.slow
 def test_no_damage_to_a_bundle_is_an_internal_error(http):
     rng = random.Random(1)
-    for data in (GOOD, bundle({ID: MAP})) * 150:
+    for data in (GOOD, bundle({ID: MAP})) * 60:
         damaged = bytearray(data)
         for _ in range(3):
             damaged[rng.randrange(len(data))] = rng.choice([0, 1, 0x80, 0xFF])

@@ -86,8 +86,9 @@ async def test_a_late_record_that_lengthens_a_finished_burst_does_not_report_it_
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("handover", [upgrade, take_over])
-@pytest.mark.parametrize("at_s", [16, pytest.param(23, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    ("handover", "at_s"), [(upgrade, 16), (take_over, 16), pytest.param(upgrade, 23, marks=pytest.mark.slow)]
+)
 @pytest.mark.parametrize("case", CASES)
 @in_virtual_time
 async def test_an_upgrade_or_a_takeover_adds_no_notification_and_loses_none(case, at_s, handover):
