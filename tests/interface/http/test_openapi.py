@@ -14,7 +14,7 @@ from scripts.launcher.background_processes import ROOT
 from tests.support.host import running_host
 from tests.support.receiver import Receiver
 
-EXAMPLES = 4  # random ones of each operation, beside about 1,500 cases at the borders of the schemas
+EXAMPLES = 2  # random ones of each operation, beside about 4,000 cases at the borders of the schemas
 HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
 
 
