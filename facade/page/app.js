@@ -8,10 +8,10 @@ import { requestErrorEarly } from "./errors/error-request.js";
 import { Explorer } from "./log/explorer.js";
 import { LinkedSearch } from "./saved/save-dialog.js";
 import { SignInView } from "./signin.js";
-import { State, useCluster } from "./cluster/state-badge.js";
+import { ClusterState } from "./cluster/state-badge.js";
 
 function Log() {
-  return html`<${LinkedSearch}><${Explorer} state=${html`<${State} ...${useCluster()} />`} /><//>`;
+  return html`<${LinkedSearch}><${Explorer} state=${html`<${ClusterState} />`} /><//>`;
 }
 
 /** Replace a view that has thrown while it was drawn. Otherwise it would hang, and then be drawn a second time. */

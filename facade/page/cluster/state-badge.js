@@ -54,3 +54,8 @@ export function State(cluster) {
     ${word}${warnings.length > 0 && html` <small>${warnings.length} ${warnings.length === 1 ? "warning" : "warnings"}</small>`}
   </a>`;
 }
+
+/** A badge that polls by itself, so that a response does not redraw the page around it. */
+export function ClusterState() {
+  return html`<${State} ...${useCluster()} />`;
+}

@@ -2,7 +2,7 @@
 // occurrence, whom it affects, and the lines around it. Notifications link to it.
 import "./stylesheet.js";
 import { useEffect, useState } from "preact/hooks";
-import { State, useCluster } from "../cluster/state-badge.js";
+import { ClusterState } from "../cluster/state-badge.js";
 import { html, Navigation, useTitle } from "../elements.js";
 import { visible } from "../format.js";
 import { Value } from "../log/highlighted-text.js";
@@ -137,8 +137,6 @@ function Content({ page, time, topic, isLoading, go, reload }) {
     </div>
     <${AnswerAge} time=${time} isLoading=${isLoading} onRefresh=${reload} />`;
 }
-
-const ClusterState = () => html`<${State} ...${useCluster()} />`;
 
 export function ErrorPage() {
   const loaded = useErrorPage();

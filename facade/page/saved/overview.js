@@ -12,7 +12,7 @@ import { parametersOf, useSearches } from "./searches.js";
 import { Account } from "../signin.js";
 import { useOutage } from "../log/refresh.js";
 import { Stale } from "../stale.js";
-import { State, useCluster } from "../cluster/state-badge.js";
+import { ClusterState } from "../cluster/state-badge.js";
 import { MarkedChart, Tile } from "../chart/overview-tile.js";
 import { read, useView } from "../log/url-state.js";
 
@@ -69,10 +69,6 @@ function ChangedLately({ time: { range, from, to }, now, onRange }) {
 
 function Sections(properties) {
   return html`<${Tiles} ...${properties} /><${ChangedLately} ...${properties} />`;
-}
-
-function ClusterState() {
-  return html`<${State} ...${useCluster()} />`;
 }
 
 /** The time of the last refresh. A hidden tab refreshes when it is shown again. */

@@ -11,7 +11,7 @@ import { Command } from "../log/send-form.js";
 import { Account, SignIn } from "../signin.js";
 import { useOutage } from "../log/refresh.js";
 import { Stale } from "../stale.js";
-import { State, useCluster } from "../cluster/state-badge.js";
+import { ClusterState } from "../cluster/state-badge.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
 import { Declined } from "./declined.js";
 import { Uncollected } from "./uncollected.js";
@@ -123,10 +123,6 @@ function Listing({ view }) {
     <${Uncollected} logs=${answer.uncollected} />
     <${Uploads} uploads=${answer.uploads} />
     ${sources.map((source, index) => (source.remedy || source.older_query) && html`<${Remedy} key=${index} source=${source} index=${index} view=${view} />`)}`;
-}
-
-function ClusterState() {
-  return html`<${State} ...${useCluster()} />`;
 }
 
 export function SourcesView() {
