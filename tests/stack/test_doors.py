@@ -9,14 +9,13 @@ import mcp
 import pytest
 import urllib3
 from anyio.from_thread import start_blocking_portal
-from playwright.sync_api import expect
 
 from scripts.launcher.background_processes import ROOT
 from tests.stack.machine import HOST, NEEDS
 from tests.stack.scenes import ERRORS, REFUSED_ORDERS, REQUESTS, SERVICES
 from tests.stack.ways import WAYS
 from tests.support import commands
-from tests.support.page import CHROMIUM, chromium, downloaded, errors_of, search, texts, url
+from tests.support.page import CHROMIUM, chromium, downloaded, errors_of, expect, search, texts, url
 
 pytestmark = pytest.mark.needs(*NEEDS)
 each_way = pytest.mark.parametrize("way", WAYS)

@@ -38,6 +38,21 @@ OFFLINE = {
     "services.settings.server": "data:,#remote-settings-dummy/v1",  # Firefox's own value for none
     "toolkit.telemetry.server": "",
 }
+# These save CPU time: no spare processes, no pages or services of Firefox itself, and fewer frames to paint.
+FRUGAL = {
+    "browser.newtab.preload": False,
+    "browser.newtabpage.enabled": False,
+    "browser.download.alwaysOpenPanel": False,
+    "browser.translations.enable": False,
+    "browser.tabs.remote.separatePrivilegedContentProcess": False,
+    "dom.ipc.processPrelaunch.enabled": False,
+    "extensions.webextensions.remote": False,
+    "layout.frame_rate": 10,
+    "network.process.enabled": False,
+    "places.history.enabled": False,
+    "ui.caretBlinkTime": 0,
+    "ui.prefersReducedMotion": 1,
+}
 
 
 @contextlib.contextmanager
@@ -45,7 +60,8 @@ def firefox(folder, zone):
     """A tab of a Firefox without a window, in a time zone. Its profile and its `downloads` are kept in `folder`."""
     profile = folder / "profile"
     profile.mkdir()
-    preferences = OFFLINE | {"browser.download.folderList": 2, "browser.download.dir": str(folder / "downloads")}
+    downloads = {"browser.download.folderList": 2, "browser.download.dir": str(folder / "downloads")}
+    preferences = OFFLINE | FRUGAL | downloads
     (profile / "user.js").write_text(
         "".join(f'user_pref("{name}", {json.dumps(value)});\n' for name, value in preferences.items())
     )

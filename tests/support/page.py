@@ -7,10 +7,20 @@ import urllib.request
 from urllib.parse import urlencode
 
 from axe_playwright_python.base import AXE_SCRIPT
-from playwright.sync_api import expect, sync_playwright
+from playwright import sync_api
 
 CHROMIUM = "chromium-headless-shell"  # that of Debian; a tab costs half the CPU time of one in the full browser
-OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"]
+# A test's page is closed too soon for optimized code or frequent garbage collections to pay off.
+V8_FLAGS = (
+    "--no-opt --no-maglev --no-flush-bytecode "
+    "--single-threaded-gc --min-semi-space-size=32 --initial-old-space-size=512"
+)
+OPTIONS = [
+    *("--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-dev-shm-usage"),
+    f"--js-flags={V8_FLAGS}",
+    *("--in-process-gpu", "--enable-features=NetworkServiceInProcess2"),  # Fewer processes take less CPU time.
+]
+TIMEOUT_MS = 60_000  # on a busy machine, a fenced node may be kept out for 16 s before it joins
 # A new tab has no session storage. It drops what earlier tabs have stored, and dismisses the pointer to the sources.
 RESET_STORAGE = """if (origin !== "null" && !sessionStorage.getItem("is-reset")) {
     sessionStorage.setItem("is-reset", "1");
@@ -18,20 +28,78 @@ RESET_STORAGE = """if (origin !== "null" && !sessionStorage.getItem("is-reset"))
     localStorage.setItem("threefold-sources-dismissed", "1");
 }"""
 # Only the ids leave the browser: Playwright takes longer to copy the whole report than axe to make it.
-SERIOUS_VIOLATIONS = """async (options) => {
+# Most of axe's time goes into the contrast of each text. So a text is left out if one with the same look has passed:
+# the same classes, font and colour, on the same backgrounds.
+SERIOUS_VIOLATIONS = """async ([options, known]) => {
+    const readable = new Set(JSON.parse(known));
+    const scheme = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+    function lookOf(element) {
+        const { color, fontSize, fontWeight, textShadow } = getComputedStyle(element);
+        const look = [scheme, element.localName, element.className, color, fontSize, fontWeight, textShadow];
+        for (let at = element; at; at = at.parentElement) {
+            const { backgroundColor, backgroundImage, filter, opacity } = getComputedStyle(at);
+            const layer = [backgroundColor, backgroundImage, filter, opacity].join();
+            if (layer !== "rgba(0, 0, 0, 0),none,none,1") look.push(layer);
+        }
+        return [element.parentElement?.className, ...look].join();
+    }
+    const contrast = axe._audit.checks["color-contrast"];
+    const rule = axe._audit.rules.find(({ id }) => id === "color-contrast");
+    const [{ evaluate }, { matches }] = [contrast, rule];
+    rule.matches = (element, ...rest) => !readable.has(lookOf(element)) && matches(element, ...rest);
+    contrast.evaluate = function (element, ...rest) {
+        const look = lookOf(element);
+        if (readable.has(look)) return true;
+        const passes = evaluate.call(this, element, ...rest);
+        if (passes && axe.commons.dom.isVisibleOnScreen(element)) readable.add(look);
+        return passes;
+    };
+
     const mild = axe._audit.rules.filter((rule) => ["minor", "moderate"].includes(rule.impact));
     const rules = Object.fromEntries(mild.map((rule) => [rule.id, { enabled: false }]));
     const report = await axe.run({ ...options, rules, resultTypes: ["violations"] });
-    return report.violations.map((rule) => rule.id);
+    [contrast.evaluate, rule.matches] = [evaluate, matches];
+    return [report.violations.map(({ id }) => id), JSON.stringify([...readable])];
 }"""
+READABLE_LOOKS = set()  # that have passed in this process
 
-expect.set_options(timeout=60_000)  # on a busy machine, a fenced node may be kept out for 16 s before it joins
+sync_api.expect.set_options(timeout=TIMEOUT_MS)
+
+
+class Expectation:
+    """Playwright's assertions, with a cheaper way to wait in the three most common ones.
+
+    The originals take a snapshot of the whole page after each attempt that finds no element, unless a list is expected.
+    """
+
+    def __init__(self, subject, message):
+        self._subject = subject
+        self._assertions = sync_api.expect(subject, message)
+
+    def __getattr__(self, name):
+        return getattr(self._assertions, name)
+
+    def to_be_visible(self, *, visible=True):
+        self._subject.wait_for(state="visible" if visible else "hidden", timeout=TIMEOUT_MS)
+
+    def to_have_text(self, expected, **options):
+        self._assertions.to_have_text(expected if isinstance(expected, list | tuple) else [expected], **options)
+
+    def to_contain_text(self, expected, **options):
+        if not isinstance(expected, list | tuple):
+            self._subject.first.wait_for(state="attached", timeout=TIMEOUT_MS)
+        self._assertions.to_contain_text(expected, **options)
+
+
+def expect(subject, message=None):
+    """Begin an assertion about a locator or a page, which waits until it holds."""
+    return Expectation(subject, message)
 
 
 @contextlib.contextmanager
 def chromium(*options):
     """Chromium without a window, with further options of its command line."""
-    with sync_playwright() as playwright, launch(playwright.chromium, *options) as browser:
+    with sync_api.sync_playwright() as playwright, launch(playwright.chromium, *options) as browser:
         yield browser
 
 
@@ -43,7 +111,7 @@ def launch(browser_type, *options):
 def new_context(browser, **options):
     """A browser context in which each new tab starts with an empty storage; `options` are those of Playwright."""
     context = browser.new_context(**options)
-    context.set_default_timeout(60_000)  # Clicks get the same timeout as `expect`.
+    context.set_default_timeout(TIMEOUT_MS)
     context.add_init_script(RESET_STORAGE)
     return context
 
@@ -108,7 +176,10 @@ def violations(page, *, only=None):
     if not page.evaluate("'axe' in window"):
         # Unlike `page.evaluate`, this lets Chromium reuse the script that it has compiled for an earlier tab.
         page.context.new_cdp_session(page).send("Runtime.evaluate", {"expression": AXE_SCRIPT + ";undefined"})
-    return page.evaluate(SERIOUS_VIOLATIONS, {"runOnly": only} if only else {})
+    options = {"runOnly": only} if only else {}
+    rules, readable = page.evaluate(SERIOUS_VIOLATIONS, [options, json.dumps([*READABLE_LOOKS])])
+    READABLE_LOOKS.update(json.loads(readable))
+    return rules
 
 
 def assert_fits(page):

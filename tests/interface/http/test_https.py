@@ -9,7 +9,6 @@ from contextlib import closing
 from functools import partial
 
 import pytest
-from playwright.sync_api import expect
 
 from facade.server.certificate import load
 from scripts.client import Client
@@ -19,7 +18,7 @@ from scripts.launcher.local_cluster import Cluster
 from scripts.shared.load_generator import Writers
 from tests.support.certificates import issue, pair_in, served_certificate
 from tests.support.manual import blocks
-from tests.support.page import CHROMIUM, chromium, errors_of, texts
+from tests.support.page import CHROMIUM, chromium, errors_of, expect, texts
 from tests.support.served import Foreground
 from tests.support.servers import hello, serving_http
 from tests.support.waiting import eventually

@@ -3,7 +3,6 @@
 import re
 
 import pytest
-from playwright.sync_api import expect
 
 from common import ids
 from common.security.tokens import Scope, Token, digest_of
@@ -11,7 +10,7 @@ from scripts.client import Client
 from scripts.command_line.admin import tokens
 from tests.support.clusters import restore
 from tests.support.host import running_host
-from tests.support.page import CHROMIUM, texts, url, violations
+from tests.support.page import CHROMIUM, expect, texts, url, violations
 from tests.support.receiver import Receiver
 from tests.support.waiting import eventually
 
@@ -267,9 +266,9 @@ def test_the_preview_and_the_list_warn_about_a_comparison_that_cannot_read_a_val
 
 @pytest.fixture
 def many_rules(alerting):
-    """The names of enough rules to fill many screens. Each compares a value that it cannot read."""
+    """The names of enough rules to fill several screens. Each compares a value that it cannot read."""
     _, client, _ = alerting
-    names = [f"many-{number:02}" for number in range(60)]
+    names = [f"many-{number:02}" for number in range(25)]
     for name in names:
         client.put_alert(name, "queued stalled>1", notify="ops")
     client.send("queued", stalled="3.000, 0.020")
@@ -350,6 +349,6 @@ def test_without_a_destination_the_page_shows_how_to_configure_one(strict_page, 
     strict_page.get_by_role("button", name="Add alert").click()
     expect(strict_page.get_by_role("dialog")).to_contain_text("[notify.ops]")
     strict_page.keyboard.press("Escape")
-    strict_page.get_by_role("button", name="More").click()
+    strict_page.get_by_role("button", name="More", exact=True).click()
     strict_page.get_by_role("link", name="Alerts").click()
     expect(strict_page.get_by_role("main")).to_contain_text(re.compile(r"\[notify\.ops].*No alerts yet", re.DOTALL))

@@ -5,10 +5,9 @@ import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from playwright.sync_api import expect
 
 from tests.support import page_cases as cases
-from tests.support.page import CHROMIUM, filter_by, line_of, live, post, post_at, search, texts, url, violations
+from tests.support.page import CHROMIUM, expect, filter_by, line_of, live, post, post_at, search, texts, url, violations
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs(CHROMIUM)

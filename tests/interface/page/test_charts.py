@@ -5,10 +5,9 @@ import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from playwright.sync_api import expect
 
 from tests.support import changes
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded, post, post_at, texts, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded, expect, post, post_at, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 START = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=90)
@@ -135,7 +134,6 @@ def test_stats_give_a_table_and_a_chart_of_its_rows(strict_page, log):
 def test_sorting_covers_the_rows_that_are_not_shown(strict_page, log):
     page = strict_page
     page.goto(url(log, q="checkout|stats max(serial) by serial, customer"))
-    # Unless a list is expected, Playwright takes a snapshot of the whole page at each failed attempt.
     expect(page.locator(".grid caption")).to_contain_text(["over 1,000 rows"])
     expect(page.locator(".coverage")).to_contain_text(["8 of over 1,000"])
     assert 5_001 == len(downloaded(page, "CSV").splitlines())

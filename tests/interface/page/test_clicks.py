@@ -3,14 +3,13 @@
 import re
 
 import pytest
-from playwright.sync_api import expect
 
 from common.security.tokens import Scope, Token, digest_of
 from scripts.client import Client
 from scripts.command_line.admin import tokens
 from tests.support.clusters import another_facade
 from tests.support.host import running_host
-from tests.support.page import CHROMIUM, line_of, new_context, search, url
+from tests.support.page import CHROMIUM, expect, line_of, new_context, search, url
 from tests.support.receiver import Receiver
 
 COLLEAGUE = "boss sesame"

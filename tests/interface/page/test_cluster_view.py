@@ -3,10 +3,9 @@
 import re
 
 import pytest
-from playwright.sync_api import expect
 
 from tests.support.clusters import another_facade
-from tests.support.page import CHROMIUM, LAYOUT_CHECKS, url, violations
+from tests.support.page import CHROMIUM, LAYOUT_CHECKS, expect, url, violations
 
 SAFE = re.compile(r"^\s*healthy")  # the number of warnings may follow, which depends on the machine
 

@@ -1,9 +1,8 @@
 """First guesses on the page, in a real Chromium."""
 
 import pytest
-from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, post, search, texts, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, post, search, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 PASTED = ["connection not found", "db:5432", "cat y | grep key"]

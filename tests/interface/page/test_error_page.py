@@ -5,9 +5,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 import urllib3
-from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, post_at, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, post_at, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 PHONE = {"width": 360, "height": 740}

@@ -4,9 +4,19 @@ import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded, post, post_at, search, texts, url
+from tests.support.page import (
+    CHROMIUM,
+    assert_accessible_and_fits,
+    assert_fits,
+    downloaded,
+    expect,
+    post,
+    post_at,
+    search,
+    texts,
+    url,
+)
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 LOCKED, NO_PRICE = "sqlite3.OperationalError: database is locked", "KeyError: 'price'"
@@ -183,9 +193,8 @@ def test_a_kind_is_ignored_resolved_and_back(strict_page, shared_host):
     expect(kinds.locator(".level")).to_have_text(["BACK", "NEW"])
 
 
-@pytest.mark.parametrize(("width", "height"), [(1366, 650), (1440, 800)])
-def test_a_laptop_shows_ten_errors_with_one_button_each(strict_page, shared_host, width, height):
-    page, service = strict_page, f"checkout-and-payments-{width}"
+def test_a_laptop_shows_ten_errors_with_one_button_each(strict_page, shared_host):
+    page, service = strict_page, "checkout-and-payments-2026"
     cause = "RuntimeError: " + "the payment provider has rejected the request, " * 6
     lines = [
         raised(cause, f"charge_the_stored_card_{letter}", service) | {"environment": name, "release": "9f8e7d6c" * 5}
@@ -193,13 +202,15 @@ def test_a_laptop_shows_ten_errors_with_one_button_each(strict_page, shared_host
         for name in ("production-europe", "production-america", "staging", "preview")
     ]
     post_at(shared_host, *((datetime.now(UTC), line) for line in lines))
-    page.set_viewport_size({"width": width, "height": height})
     page.goto(url(shared_host, view="errors", q=f"@service={service}"))
 
     tenth = page.locator(".error-kind").nth(9)
-    expect(tenth).to_be_in_viewport(ratio=1)
-    expect(tenth.get_by_role("button")).to_have_count(1)
-    expect(page.get_by_text("Errors", exact=True).filter(visible=True)).to_have_count(1)
+    for width, height in ((1440, 800), (1366, 650)):
+        page.set_viewport_size({"width": width, "height": height})
+        expect(tenth).to_be_in_viewport(ratio=1)
+        expect(tenth.get_by_role("button")).to_have_count(1)
+        expect(page.get_by_text("Errors", exact=True).filter(visible=True)).to_have_count(1)
+        assert_fits(page)
     assert_accessible_and_fits(page)
 
 

@@ -1,9 +1,8 @@
 """The page shows what an entry of the journal says before how it was collected."""
 
 import pytest
-from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, line_of, post, search, texts, url, violations
+from tests.support.page import CHROMIUM, expect, line_of, post, search, texts, url, violations
 
 JOURNAL = {"__CURSOR": "s=1;i=2", "_CAP_EFFECTIVE": "1ff", "_HOSTNAME": "till-1", "SYSLOG_IDENTIFIER": "till"}
 TRACE = (

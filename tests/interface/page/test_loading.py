@@ -4,9 +4,8 @@ import re
 from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, post, url
+from tests.support.page import CHROMIUM, expect, post, url
 
 pytestmark = [pytest.mark.needs(CHROMIUM), pytest.mark.usefixtures("private_context")]
 TRACE = 'Traceback (most recent call last):\n  File "/srv/loading.py", line 3, in load\n    wait()\nTooSlow: 85 files'

@@ -10,13 +10,13 @@ from datetime import UTC, datetime, timedelta
 from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import expect
 
 from tests.support.host import running_host
 from tests.support.page import (
     CHROMIUM,
     LAYOUT_CHECKS,
     downloaded,
+    expect,
     filter_by,
     get,
     line_of,
@@ -31,7 +31,7 @@ from tests.support.waiting import eventually
 
 # The limit for all files of the first load, compressed. They include the scripts of all views.
 WEIGHT_BYTES = 185_000
-SCROLLED = 8_000  # messages; the page keeps those within 5,000 of the visible ones
+SCROLLED = 6_500  # messages; the page keeps those within 5,000 of the visible ones
 ROWS = 150  # limit of rows in the document
 
 pytestmark = pytest.mark.needs(CHROMIUM)

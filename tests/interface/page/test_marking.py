@@ -4,10 +4,9 @@ import secrets
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from playwright.sync_api import expect
 
 from scripts.client import Client
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, post_at, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, post_at, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 DISK, MAIL, BANK = "disk is full", "mail <b>bounced", "the bank has timed out again"

@@ -4,7 +4,6 @@ import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from playwright.sync_api import expect
 
 from common.query.editor import language_reference
 from scripts.client import Client
@@ -12,6 +11,7 @@ from tests.support.page import (
     CHROMIUM,
     assert_accessible_and_fits,
     downloaded,
+    expect,
     filter_by,
     live,
     post,

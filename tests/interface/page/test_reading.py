@@ -3,9 +3,8 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, line_of, live, post_at, search, texts, url
+from tests.support.page import CHROMIUM, expect, line_of, live, post_at, search, texts, url
 
 TIME = datetime(2025, 12, 22, 6, 45, tzinfo=UTC)
 ROWS = {  # the stored text of an error at that time, and its row

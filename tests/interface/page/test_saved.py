@@ -3,11 +3,10 @@
 import re
 
 import pytest
-from playwright.sync_api import expect
 
 from scripts.client import Client
 from tests.support.clusters import another_facade
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, post, search, texts, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, post, search, texts, url
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs(CHROMIUM)

@@ -6,11 +6,23 @@ import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from playwright.sync_api import expect
 
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.incident import ERRORS_AFTER_EXCLUSIONS, EXCLUSIONS, store_incident
-from tests.support.page import CHROMIUM, downloaded, line_of, live, post, post_at, search, texts, url, violations
+from tests.support.page import (
+    CHROMIUM,
+    downloaded,
+    expect,
+    line_of,
+    live,
+    new_context,
+    post,
+    post_at,
+    search,
+    texts,
+    url,
+    violations,
+)
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 
@@ -76,13 +88,18 @@ def test_they_still_agree_after_backdated_messages_arrive(strict_page, log, chos
     assert_all_show(strict_page, count)
 
 
+@pytest.fixture(scope="module")
+def in_kathmandu(browser):
+    with new_context(browser, timezone_id="Asia/Kathmandu") as context:
+        yield context
+
+
 @pytest.mark.parametrize("days", [30, 600])
-def test_a_click_on_a_bar_shows_its_messages_in_any_time_zone(browser, log, days):
+def test_a_click_on_a_bar_shows_its_messages_in_any_time_zone(in_kathmandu, log, days):
     """Page and server agree on where steps of hours and of days begin."""
     message, now = {"msg": f"zoned-{days}"}, datetime.now(UTC)
     post_at(log, *((now - timedelta(days=days * (at / 500) ** 3), message) for at in range(500)))
-    with browser.new_context(timezone_id="Asia/Kathmandu") as context:
-        page = context.new_page()
+    with in_kathmandu.new_page() as page:
         page.goto(url(log, q=message["msg"]))
         expect(page.locator(".total b")).to_have_text("500")
         place = {"x": page.locator(".plot").bounding_box()["width"] * 0.97, "y": 50}
@@ -268,7 +285,7 @@ def test_incomplete_highlights_are_marked(strict_page, log):
     """So that nobody takes them for all matches."""
     post(log, {"msg": long_text(), "fields": {"costly": True}})
     strict_page.goto(url(log, q="costly=true (blob OR " + " OR ".join(COSTLY_QUERY.split(" OR ")[:40]) + ")"))
-    expect(strict_page.get_by_text("not fully highlighted")).to_be_visible(timeout=60_000)
+    expect(strict_page.get_by_text("not fully highlighted")).to_be_visible()
 
 
 def test_a_second_download_is_offered_after_the_first(page, log):

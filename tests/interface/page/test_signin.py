@@ -4,14 +4,13 @@ import socket
 
 import pytest
 import urllib3
-from playwright.sync_api import expect
 
 from common.hostport import split
 from common.security.tokens import LINK_DIGEST, Scope, Token, digest_of
 from scripts.command_line.admin import tokens
 from scripts.launcher.free_ports import free_addresses
 from tests.support.host import running_host
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, texts, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, texts, url
 from tests.support.shippers.daemons import daemon
 from tests.support.waiting import eventually
 

@@ -8,7 +8,6 @@ from urllib.parse import urlencode
 
 import pytest
 import urllib3
-from playwright.sync_api import expect
 
 from common.hostport import split
 from common.security.tokens import Scope, Token, digest_of
@@ -17,7 +16,7 @@ from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
 from tests.support.host import running_host
 from tests.support.manual import blocks
-from tests.support.page import CHROMIUM, live, texts
+from tests.support.page import CHROMIUM, expect, live, texts
 from tests.support.shippers.daemons import daemon
 from tests.support.waiting import eventually
 

@@ -4,9 +4,8 @@ import time
 from urllib.parse import urljoin
 
 import pytest
-from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, errors_of, post, texts, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, errors_of, expect, post, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 SERVICE = "<b>shop</b>"

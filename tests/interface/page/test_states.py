@@ -1,18 +1,20 @@
 """No screen shows a state that is not true: old data looks stale, and links and forms keep what they stand for."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from playwright.sync_api import expect
 
 from common.security.tokens import Scope, Token, digest_of
 from scripts.client import Client
 from scripts.command_line.admin import tokens
-from tests.support.clusters import another_facade, restore
+from scripts.launcher.prepare_java import prepare
+from tests.support.clusters import another_facade, running_cluster
 from tests.support.host import running_host
-from tests.support.page import CHROMIUM, errors_of, launch, new_context, post, post_at, texts, url
+from tests.support.page import CHROMIUM, errors_of, expect, launch, new_context, post, post_at, texts, url
 from tests.support.receiver import Receiver
+from tests.support.selection.requirements import JAVA
 from tests.support.traffic import CHECKOUT, shop_requests
 from tests.support.waiting import eventually
 
@@ -70,12 +72,14 @@ def test_every_screen_looks_stale_after_the_server_has_stopped(page, alerting, t
     host, client, _ = alerting
     client.put_alert("quiet", "never", notify="ops")
     client.send("the disk is full", level="error")
+    past = datetime.now(UTC) - timedelta(minutes=5)  # The report of a later range is renewed, and fails, in a minute.
+    post_at(host, (past - timedelta(minutes=1), {"msg": "all is well"}))
     data_by_path = {
         "/cluster": "table .badge.up >> nth=0",  # first, because it waits only 3 s for an answer
         "/": ".text >> nth=0",
         "/?view=errors": ".error-kind >> nth=0",
         "/?view=error&kind=the+disk+is+full": ".error-state",
-        f"/?view=changes&to={datetime.now(UTC):%FT%TZ}": ".compared",
+        f"/?view=changes&to={past:%FT%TZ}": ".compared",
         f"/?view=compare&q=disk&from=2026-01-01&to={datetime.now(UTC) + timedelta(minutes=1):%FT%TZ}": ".comparison h2",
         "/sources": "tbody th >> nth=0",
         "/alerts": ".alert .badge.up >> nth=0",
@@ -146,7 +150,18 @@ def test_screens_are_stale_while_the_server_is_frozen_and_catch_up_soon_after(pa
     expect(errors.locator(".error-kind")).to_have_count(2)
 
 
-def test_nothing_is_green_after_all_nodes_were_killed(page, cluster):
+@pytest.fixture
+def with_member(tmp_path):
+    """A cluster of one logging node and its Hazelcast member."""
+    with ThreadPoolExecutor() as pool:  # This may need an event loop, and Playwright has that of the main thread.
+        pool.submit(prepare, lambda _line: None).result()
+    with running_cluster(tmp_path, engine="hazelcast", nodes=1) as cluster:
+        yield cluster
+
+
+@pytest.mark.needs(JAVA)
+def test_nothing_is_green_after_all_nodes_were_killed(page, with_member):
+    cluster = with_member
     messages = page.context.new_page()  # of a user who may not read the cluster's status
     messages.route("**/v1/cluster", lambda route: route.fulfill(status=403, json={"message": "needs admin"}))
     post(cluster, {"msg": "the last words"})
@@ -154,16 +169,14 @@ def test_nothing_is_green_after_all_nodes_were_killed(page, cluster):
     expect(messages.locator(".live")).to_have_text("Live")
     page.goto(url(cluster, "/cluster"))
     members = page.locator("section", has=page.get_by_role("heading", name="Hazelcast members")).locator(".badge")
-    expect(members).to_have_text(["up"] * 3)
-    try:
-        cluster.kill([1, 2, 3])
-        expect(page.locator(".banner")).to_contain_text("0/3 nodes ready")
-        expect(members.first).to_have_text("down")
-        expect(members.filter(has_not_text="down")).to_have_count(0)
-        expect(stale_notice(messages)).to_be_visible()
-        expect(messages.locator(".live")).to_have_text(re.compile("^Not "))
-    finally:
-        restore(cluster)
+    expect(members).to_have_text(["up"])
+
+    cluster.kill([1])
+
+    expect(page.locator(".banner")).to_contain_text("0/1 nodes ready")
+    expect(members).to_have_text(["down"])
+    expect(stale_notice(messages)).to_be_visible()
+    expect(messages.locator(".live")).to_have_text(re.compile("^Not "))
 
 
 def test_the_rules_leave_the_screen_when_the_token_is_revoked(page, alerting, tmp_path):

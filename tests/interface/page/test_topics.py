@@ -5,11 +5,10 @@ import io
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from playwright.sync_api import expect
 
 from scripts.client import Client
 from tests.support.host import running_host
-from tests.support.page import CHROMIUM, downloaded, line_of, live, texts, url, violations
+from tests.support.page import CHROMIUM, downloaded, expect, line_of, live, texts, url, violations
 
 TOPICS = ("audit", "debug")
 

@@ -3,10 +3,9 @@
 import json
 
 import pytest
-from playwright.sync_api import expect
 
 from scripts.collector.uncollected_log_search import NAME
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, post, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, post, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 

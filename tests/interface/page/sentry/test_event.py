@@ -5,11 +5,10 @@ import time
 
 import pytest
 import urllib3
-from playwright.sync_api import expect
 
 from common.security.tokens import digest_of
 from tests.support.dsn import Dsn
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, url
 from tests.support.sentry import crash, envelope, frame
 
 pytestmark = pytest.mark.needs(CHROMIUM)

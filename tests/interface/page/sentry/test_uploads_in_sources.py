@@ -3,10 +3,9 @@
 from urllib.parse import urljoin
 
 import pytest
-from playwright.sync_api import expect
 
 from scripts.client import Client
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, url
 from tests.support.source_maps import bundle_of, new_debug_id, poster_at, source_map, upload
 
 pytestmark = pytest.mark.needs(CHROMIUM)
