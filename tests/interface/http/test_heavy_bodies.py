@@ -35,7 +35,7 @@ SHIPPED = {  # path, status and body
     "ingest empty": (INGEST, 413, lambda: gzip.compress(b"{}\n" * 6_000_000, 1)),
     "ingest numbers": (INGEST, 413, lambda: array(b"0")),
     "ingest wide": (INGEST, 200, lambda: b'{%b,"logs":%b}' % (WIDE, array(b'"a"', 500))),
-    "protobuf shared": (LOKI, 413, lambda: push(b'a="%b"' % (b"j" * 3_000), field(2, field(2, b"done")) * 400_000)),
+    "protobuf shared": (LOKI, 413, lambda: push(b'a="%b"' % (b"j" * 60_000), field(2, field(2, b"done")) * 20_000)),
     "protobuf empty": (LOKI, 413, lambda: push(b"", field(2, b"") * 10_000_000)),
     "protobuf wide": (LOKI, 204, lambda: push(WIDE.replace(b":", b"="), field(2, field(2, b"a")) * 500)),
     "loki numbers": (LOKI, 413, lambda: b'{"streams":[{"stream":{"a":%b},"values":[]}]}' % array(b"0")),

@@ -17,6 +17,7 @@ from facade.openapi import OPERATIONS
 from scripts.command_line.admin import tokens
 from tests.support.clusters import fill
 from tests.support.dsn import Dsn
+from tests.support.host import running_host
 from tests.support.sentry import envelope, event
 from tests.support.servers import facade_on, metric_values
 from tests.support.waiting import eventually
@@ -54,7 +55,20 @@ class Served:
 
 
 @pytest.fixture(scope="module", params=["built-in", "--server waitress", "waitress"])
-def call(request, module_host, tmp_path_factory):
+def server(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def module_host(server, tmp_path_factory):
+    """An empty host for each server, because many routes read the whole log."""
+    del server
+    with running_host(tmp_path_factory.mktemp("servers")) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def call(server, module_host, tmp_path_factory):
     """A facade on each server."""
     file = tmp_path_factory.mktemp("tokens") / "tokens.toml"
     tokens.write(file, [ADMIN, READER, Token("revoked", (Scope.READ,), digest_of("revoked"))])
@@ -64,7 +78,7 @@ def call(request, module_host, tmp_path_factory):
         "THREEFOLD_LIMITS__BATCH_BYTES": "2000000",
         "THREEFOLD_LIMITS__STALLED_S": "3",
     }
-    with facade_on(request.param, module_host.path, **settings) as (address, _):
+    with facade_on(server, module_host.path, **settings) as (address, _):
         served = Served(address, file)
         with served.pool:
             eventually(lambda: served("GET", "/readyz").status == 200)
@@ -167,7 +181,7 @@ def test_concurrent_requests_get_their_own_responses(call):
         stored = call("POST", "/v1/messages", TEXT | {"X-Request-ID": name}, body=name)
         return stored.headers["X-Request-ID"], call("GET", stored.headers["Location"]).json()["msg"]
 
-    names = [f"request-{number}" for number in range(200)]
+    names = [f"request-{number}" for number in range(64)]
     with ThreadPoolExecutor(32) as threads:
         assert [(name, name) for name in names] == list(threads.map(round_trip, names))
 

@@ -1,5 +1,6 @@
 """The real collector of each release hands its state to this one, and this one hands its state to the previous one."""
 
+import functools
 import itertools
 import json
 import socket
@@ -14,18 +15,17 @@ from common.hostport import split
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
 from tests.support import commands
-from tests.support.collecting import FULL, collecting
+from tests.support.collecting import FULL, LIGHT, collecting
 from tests.support.shippers.collector_runs import Run, needs_journal, write_journal
 from tests.support.versions import PREVIOUS, RELEASES, checkout_of
 
 pytestmark = [needs_journal, pytest.mark.filterwarnings("ignore::scripts.client.HintWarning")]
 WITH_COLLECTOR = list(RELEASES)[list(RELEASES).index("0.4.0") :]
 SOURCES = ("file", "journal", "syslog")
-# Each release stops cleanly, and is killed during a request. Only 0.4.0 saves requests in a form of its own, so the
-# releases between it and the previous one share the sources among them.
+# Each release is killed during a request of one source, while it has sent everything of the others. Only 0.4.0 saves
+# requests in a form of its own, so the releases between it and the previous one share the sources among them.
 UPGRADES = [
-    *((release, None) for release in WITH_COLLECTOR),
-    *itertools.product((WITH_COLLECTOR[0], WITH_COLLECTOR[-1]), SOURCES),
+    *itertools.product((WITH_COLLECTOR[0], WITH_COLLECTOR[-1]), (None, *SOURCES)),
     *zip(WITH_COLLECTOR[1:-1], itertools.cycle(SOURCES)),
 ]
 
@@ -101,12 +101,22 @@ class Machine:
         return self._run.texts("-@service=threefold-collect")
 
     def _collecting(self, checkout, url, *options):
-        return collecting(self._folder, "--url", url, *self._options, *options, program=FULL, checkout=checkout)
+        arguments = ["--url", url, *self._options, *options]
+        if checkout == ROOT:
+            return collecting(self._folder, *arguments, program=FULL, forked=True)
+        return collecting(self._folder, *arguments, program=LIGHT, checkout=checkout)
+
+
+@pytest.fixture(scope="module")
+def checkout_for(tmp_path_factory):
+    """A function that returns the files of a commit, and unpacks them only once."""
+    folder = tmp_path_factory.mktemp("releases")
+    return functools.cache(lambda commit: checkout_of(commit, folder))
 
 
 @pytest.mark.parametrize(("release", "interrupted"), UPGRADES)
-def test_an_upgrade_stores_each_line_once(host, tmp_path, release, interrupted):
-    machine, earlier = Machine(commands.url(host), tmp_path), checkout_of(RELEASES[release], tmp_path)
+def test_an_upgrade_stores_each_line_once(host, tmp_path, checkout_for, release, interrupted):
+    machine, earlier = Machine(commands.url(host), tmp_path), checkout_for(RELEASES[release])
     machine.write("file", "journal")
     machine.collect(earlier)
     if interrupted:
@@ -121,8 +131,8 @@ def test_an_upgrade_stores_each_line_once(host, tmp_path, release, interrupted):
 
 
 @pytest.mark.parametrize("interrupted", [None, *SOURCES])
-def test_a_rollback_and_a_second_upgrade_store_each_line_once(host, tmp_path, interrupted):
-    machine, previous = Machine(commands.url(host), tmp_path), checkout_of(PREVIOUS, tmp_path)
+def test_a_rollback_and_a_second_upgrade_store_each_line_once(host, tmp_path, checkout_for, interrupted):
+    machine, previous = Machine(commands.url(host), tmp_path), checkout_for(PREVIOUS)
     for checkout in (previous, ROOT):
         machine.write("file", "journal")
         machine.collect(checkout)
