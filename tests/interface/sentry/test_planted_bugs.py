@@ -82,7 +82,9 @@ def wait_until_loaded(client, folder, service, dsn):
 
 def click_all_buttons(browser, folder, origin, service, dsn):
     script = script_of(folder, service).relative_to(folder)
-    (folder / "index.html").write_text(f'<!doctype html><main></main><script type="module" src="/{script}"></script>')
+    sdk = '<script src="/dist/sdk/vue.js"></script>' if service == "kiosk" else ""
+    html = f'<!doctype html><main></main>{sdk}<script type="module" src="/{script}"></script>'
+    (folder / "index.html").write_text(html)
     page = browser.new_page()
     page.goto(f"{origin}/?{urlencode({'dsn': dsn})}")
     page.locator("button").first.wait_for(state="attached")

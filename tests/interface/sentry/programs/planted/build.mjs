@@ -1,5 +1,6 @@
 // Builds the three programs of this folder, minified, and uploads their source maps with Sentry's plugins.
 // Usage: node build.mjs URL TOKEN. The results are in dist/storefront, dist/kiosk and dist/worker.
+import { existsSync } from "node:fs";
 import { promisify } from "node:util";
 import { sentryEsbuildPlugin } from "@sentry/esbuild-plugin";
 import { sentryVitePlugin } from "@sentry/vite-plugin";
@@ -14,6 +15,16 @@ const errorHandler = (error) => {
   throw error;
 };
 const settings = (project) => ({ url, authToken, org: "threefold", project, telemetry: false, errorHandler });
+
+// Only the storefront has the SDK in its bundle. The others load it from dist/sdk, because minifying and mapping it
+// would take most of their time.
+function bundleSdk(name, options) {
+  if (existsSync(options.outfile)) return undefined;
+  const contents = `export { captureException, flush, init } from "${name}";`;
+  return esbuild.build({ stdin: { contents, resolveDir: "." }, bundle: true, logLevel: "error", ...options });
+}
+await bundleSdk("@sentry/vue", { outfile: "dist/sdk/vue.js", globalName: "Sentry" });
+await bundleSdk("@sentry/node", { outfile: "dist/sdk/node.cjs", platform: "node" });
 
 await vite.build({
   logLevel: "warn",
@@ -30,6 +41,7 @@ const report = await promisify(webpack)({
   devtool: "hidden-source-map",
   entry: "./kiosk.js",
   output: { path: `${process.cwd()}/dist/kiosk`, filename: "kiosk.[contenthash].js", clean: true },
+  externals: { "@sentry/vue": "Sentry" },
   module: { rules: [{ test: /\.vue$/, loader: "vue-loader" }] },
   plugins: [new VueLoaderPlugin(), sentryWebpackPlugin(settings("kiosk"))],
 });
@@ -40,6 +52,8 @@ await esbuild.build({
   outfile: "dist/worker/worker.cjs",
   platform: "node",
   bundle: true,
+  alias: { "@sentry/node": "../sdk/node.cjs" },
+  external: ["../sdk/node.cjs"],
   minify: true,
   sourcemap: true,
   logLevel: "error",
