@@ -10,6 +10,7 @@ from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpResponse
 from django.urls import path
+from sentry_sdk.integrations.django import DjangoIntegration
 
 PRICES = {"tea": 3}
 
@@ -20,7 +21,8 @@ def price(_request, article):
 
 urlpatterns = [path("price/<article>", price)]
 
-sentry_sdk.init(shutdown_timeout=60)
+# The automatic integrations would import every installed framework.
+sentry_sdk.init(shutdown_timeout=60, integrations=[DjangoIntegration()], auto_enabling_integrations=False)
 logging.basicConfig(filename=sys.argv[1], format="%(asctime)s %(levelname)s %(name)s %(message)s")
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"])
 

@@ -9,6 +9,7 @@ import sentry_sdk
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.urls import path
+from sentry_sdk.integrations.django import DjangoIntegration
 from sentry_sdk.integrations.logging import LoggingIntegration
 
 PRICES = {"tea": 3}
@@ -35,7 +36,11 @@ def price(request, article):
 urlpatterns = [path("price/<article>", price)]
 
 sentry_sdk.init(
-    integrations=[LoggingIntegration()], traces_sample_rate=1.0, send_client_reports=False, shutdown_timeout=60
+    integrations=[DjangoIntegration(), LoggingIntegration()],
+    auto_enabling_integrations=False,  # They import every installed framework.
+    traces_sample_rate=1.0,
+    send_client_reports=False,
+    shutdown_timeout=60,
 )
 logging.basicConfig(format="%(levelname)s %(message)s")
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"])
