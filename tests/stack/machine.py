@@ -42,7 +42,9 @@ class Machine:
         self._lock = threading.Lock()
         self._starts = itertools.count()
         subprocess.run(["go", "build", "api.go"], cwd=folder, check=True)
-        subprocess.run(["javac", "Billing.java"], cwd=folder, check=True)
+        subprocess.run(
+            ["javac", "-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "Billing.java"], cwd=folder, check=True
+        )
 
     def run(self, service, *command, exit_code=0, **options):
         """Run a program to its end."""

@@ -74,7 +74,7 @@ def test_a_plain_host_has_the_records_errors_and_counts_of_one_from_setup(stack,
         with ExitStack() as running:
             url = f"http://{running.enter_context(serving(folder, settings=settings))}"
             client = running.enter_context(Client(url))
-            collect = command(folder, "--once", "--url", url, "--tz", "UTC", *arguments)
+            collect = command(folder, "--once", "--url", url, "--tz", "UTC", *arguments, forked=True)
             ended = subprocess.run(collect, cwd=ROOT, capture_output=True, text=True, check=False, timeout=120)
             assert 0 == ended.returncode, ended.stderr
 

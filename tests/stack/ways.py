@@ -43,10 +43,10 @@ class Collected(Way):
         arguments = ["--url", self.url, "--field", f"way={self.name}", *self.sources()]
         if self.is_filtered:
             arguments += ["--topic", FILTERED, *examples.collector_drops()]
-        with collecting(self.folder, *arguments) as collector:
+        with collecting(self.folder, *arguments, forked=True) as collector:
             yield
             assert 0 == collector.stop(), collector.log.read_text()
-        once = command(self.folder, "--once", *arguments)
+        once = command(self.folder, "--once", *arguments, forked=True)
         ended = subprocess.run(once, cwd=ROOT, capture_output=True, text=True, check=False, timeout=120)
         assert 0 == ended.returncode, ended.stderr
 
