@@ -29,7 +29,7 @@ CHANGES = {
     "America/Santiago": datetime(2025, 9, 7, 4, tzinfo=UTC),
     "Asia/Kathmandu": datetime(2025, 11, 2, 6, tzinfo=UTC),  # It has none, but is 5:45 ahead.
 }
-STEPS = {"1m": 0.3, "7m": 2, "1h": 12, "90m": 36, "6h": 60, "1d": 150, "3d": 400, "week": 999, "month": 4_000}  # hours
+STEPS = {"1m": 2, "7m": 9, "1h": 40, "90m": 60, "6h": 200, "1d": 400, "3d": 900, "week": 2_000, "month": 4_000}  # hours
 # Steps of up to an hour, longer ones, weeks and months each have their own rule. A zone has those that it can upset.
 STEPS_BY_ZONE = {
     NEW_YORK: ["1m", "1h", "90m", "1d", "month"],
