@@ -99,6 +99,7 @@ class Cluster:
         environ: the environment of the processes; its settings override those of the file.
         engine: overrides `[storage] engine`; a running cluster keeps its engine.
         server: overrides `[facade] server`.
+        prefers_waitress: the facade runs on waitress, unless a server or HTTPS is chosen.
         more: processes in addition to those in the file.
         within: returns a command prefix for a process, for example to run it in a network namespace.
 
@@ -117,6 +118,7 @@ class Cluster:
         environ: Mapping[str, str] = os.environ,
         engine: str | None = None,
         server: str | None = None,
+        prefers_waitress: bool = False,
         more: Iterable[ProcessSpec] = (),
         within: Callable[[ProcessSpec], tuple[str, ...]] = lambda _spec: (),
     ) -> None:
@@ -124,6 +126,7 @@ class Cluster:
         self._environ = environ
         self.path = path.resolve()
         self._server = server
+        self._prefers_waitress = prefers_waitress
         self.settings = config.load(self.path, config.with_server(environ, server))
 
         self.engine = self._running_engine(default=engine or self.settings.storage.engine)
@@ -440,10 +443,17 @@ class Cluster:
             command = ("nodes", "logging", *_address_options(address), "--engine", self.engine, *file)
             yield ProcessSpec(f"logging-{index + 1}", address, command, members[index] if launch else None)
 
-        # Pass `--server` if the caller has chosen one, or if the configured one is not the default.
-        is_default = settings.facade.server == DEFAULT_SERVER and not self._server
-        server = () if is_default else ("--server", settings.facade.server)
-        yield ProcessSpec("facade", settings.facade.address, ("facade", *server, *file))
+        server = self._server or self._server_without_flag()
+        option = () if server == DEFAULT_SERVER and not self._server else ("--server", server)
+        yield ProcessSpec("facade", settings.facade.address, ("facade", *option, *file))
+
+    def _server_without_flag(self) -> str:
+        """Return the HTTP server for a start without `--server`."""
+        facade = self.settings.facade
+        may_choose = self._prefers_waitress and not (facade.has_tls or facade.cluster_https)
+        if may_choose and not config.is_set(self.path, self._environ, "facade", "server"):
+            return "waitress"
+        return facade.server
 
     def _refuse_other_server(self) -> None:
         """Raise FatalError if the facade runs already, but not on the server that `--server` asks for."""

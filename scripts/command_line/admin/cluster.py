@@ -96,7 +96,7 @@ def main(context: click.Context, path: Path, engine: str | None, server: str | N
 
     # Each subcommand builds the Cluster by calling this. Its own --engine and --server win over the group's.
     context.obj = lambda later_engine, later_server: Cluster(
-        path, engine=later_engine or engine, server=later_server or server
+        path, engine=later_engine or engine, server=later_server or server, prefers_waitress=True
     )
 
 
@@ -104,7 +104,10 @@ def main(context: click.Context, path: Path, engine: str | None, server: str | N
 @config.server_option()
 @_with_cluster
 def up(cluster: Cluster) -> None:
-    """Start all processes that are not running. Return when the cluster is ready."""
+    """Start all processes that are not running. Return when the cluster is ready.
+
+    The facade runs on waitress, unless --server or the configuration chooses a server or HTTPS.
+    """
     _refuse_if_run_by_serve(cluster)
     began_s = time.monotonic()
 

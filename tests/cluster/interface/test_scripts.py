@@ -69,12 +69,12 @@ def test_the_walk_through_loses_nothing(shell):
         assert f'{{"logs":[{",".join(logs)}]' == texts
         return summary.startswith(f'"{len(logs)} messages, the last')
 
-    launched = shell("launch.sh")
+    launched = shell("launch.sh", "--server", "built-in")
     assert 0 == launched.returncode
     assert "" == launched.stderr
     assert re.search(r"^ready in \d+\.\d s: http://", launched.stdout, re.MULTILINE)
     alive = urllib3.request("GET", f"http://{shell.cluster.settings.facade.address}/livez", timeout=60.0)
-    assert "waitress" != alive.headers.get("Server"), "test_walk.py chooses that server"
+    assert "waitress" != alive.headers.get("Server"), "test_walk.py has the default"
     assert 0 == (posted := shell("send_post_req.sh")).returncode
     assert SENT == posted.stdout
     eventually(lambda: has_summary(LOGS))

@@ -341,3 +341,27 @@ def test_up_does_not_report_success_for_a_server_that_it_has_not_started(machine
     for arguments in (["--server", "waitress", "up"], ["up", "--server", "waitress"]):
         assert "runs on the built-in server" in str(machine.run(*arguments).exception)
     assert "--server applies to up" in machine.run("--server", "waitress", "status").output
+
+
+@pytest.mark.parametrize(
+    ("arguments", "setting", "variable", "expected"),
+    [
+        ([], "", None, "waitress"),
+        (["--server", "built-in"], "", None, "built-in"),
+        ([], 'server = "built-in"', None, "built-in"),
+        ([], "", "built-in", "built-in"),
+        ([], 'tls_cert = "cert.pem"\ntls_key = "key.pem"', None, "built-in"),
+        (["--server", "waitress"], 'server = "built-in"', None, "waitress"),
+    ],
+)
+def test_up_uses_waitress_unless_a_server_or_https_is_chosen(
+    machine, monkeypatch, arguments, setting, variable, expected
+):
+    machine.path.write_text(machine.path.read_text().replace("[facade]", f"[facade]\n{setting}"))
+    if variable:
+        monkeypatch.setenv("THREEFOLD_FACADE__SERVER", variable)
+    monkeypatch.setattr(background_processes, "start", start := mock.Mock(side_effect=machine.start))
+    del machine.states["facade"]
+
+    assert 0 == machine.run("up", *arguments).exit_code
+    assert (expected == "waitress") == ("waitress" in start.call_args.args[0])
