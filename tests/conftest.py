@@ -16,7 +16,7 @@ from coverage import Coverage
 
 from common.rpc.client import SingleTransport
 from nodes.query import shortcut_hooks
-from scripts.launcher.prepare_java import prepare
+from scripts.launcher.prepare_java import AHEAD_OF_TIME_S, prepare
 from tests.support.clusters import restore, running_cluster
 from tests.support.forking import templates
 from tests.support.selection import requirements, shares
@@ -149,7 +149,7 @@ def logged():
 @pytest.fixture(scope="session")
 def runtime():
     """Java and the Hazelcast jar, with the class-data archive."""
-    return prepare(lambda _line: None)
+    return prepare(lambda _line: None, limit_s=AHEAD_OF_TIME_S)
 
 
 class SharedClusters:

@@ -200,7 +200,17 @@ def download(jar: Path, *, fetch: Callable[[Path], Path] | None = None) -> None:
             f"or {install_hint('cluster')} to add the `cluster` extra"
         ) from error
     except (OSError, RuntimeError, ValueError) as error:  # requests' errors are OSErrors
-        raise FatalError(f"cannot download Hazelcast {HAZELCAST_VERSION}: {error}") from error
+        raise FatalError(
+            f"cannot download Hazelcast {HAZELCAST_VERSION} from Maven Central ({_first_cause(error)}): try again with "
+            f"a network, set HAZELCAST_JAR to a copy of {jar.name}, or use `--engine embedded`, which has no map"
+        ) from error
+
+
+def _first_cause(error: BaseException) -> str:
+    """Describe the error at the start of a chain, such as "Name or service not known". Libraries wrap it many times."""
+    while cause := error.__cause__ or error.__context__:
+        error = cause
+    return str(error)
 
 
 def _fetch(repository: Path) -> Path:

@@ -102,7 +102,7 @@ def test_a_failed_or_wrong_download_is_refused(tmp_path):
 
     jar = tmp_path / "threefold" / "x.jar"
     with pytest.raises(
-        FatalError, match=f"cannot download Hazelcast {java_and_jar_lookup.HAZELCAST_VERSION}: no route"
+        FatalError, match=r"cannot download Hazelcast .* \(no route.*HAZELCAST_JAR.*`--engine embedded`"
     ):
         java_and_jar_lookup.download(jar, fetch=unreachable)
     with pytest.raises(FatalError, match=r"the downloaded other.jar has SHA-256 .*: it is not used"):

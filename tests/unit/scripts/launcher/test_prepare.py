@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import psutil
 import pytest
 from click.testing import CliRunner
 
@@ -62,3 +63,17 @@ def test_a_missing_jar_is_fatal(environ, tmp_path):
     assert isinstance(ended.exception, FatalError)
     assert "none.jar, which is not a file" in str(ended.exception)
     assert "" == ended.output
+
+
+def test_a_java_that_hangs_is_reported_and_holds_the_start_only_until_the_limit(environ, monkeypatch):
+    Path(environ["JAVA_HOME"], "bin", "java").write_text("#!/bin/sh\nexec sleep 600\n")
+    for name, value in environ.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr(prepare_java, "REPORT_S", 0.05)
+    lines = []
+    runtime = prepare_java.prepare(lines.append, limit_s=0.4)
+
+    assert "still preparing Java" in lines[1]
+    assert "it was not ready after" in lines[-1]
+    assert not runtime.archive.exists()
+    assert [] == [child for child in psutil.Process().children() if child.name() == "sleep"]
