@@ -36,8 +36,10 @@ hazelcast:
         eviction-policy: LRU
         max-size-policy: PER_PARTITION
         size: ${threefold.partition_messages}
-  metrics: # only Management Center's charts need them
-    enabled: false
+  metrics: # for Management Center's charts; they cost an idle member 0.002 cores and 8 MB
+    enabled: true
+    jmx:
+      enabled: false
   properties:
     hazelcast.socket.bind.any: false # listen at the configured address only
     hazelcast.phone.home.enabled: false
