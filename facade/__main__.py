@@ -55,7 +55,7 @@ def main(port: int | None, workers: int | None, path: Path, server: str | None =
 
     # If root starts the facade, the files that it creates must still belong to the owner of the data folder.
     process_setup.write_as_owner_of(path.parent / settings.storage.directory)
-    logs.set_shows_writes(shown=settings.logs_writes)
+    logs.set_shows_writes(shown=settings.logs_writes, with_texts=settings.logs.texts)
 
     # Allow no more client connections than the process has file descriptors for.
     connections = process_setup.connections_for_clients(settings.limits.connections)

@@ -16,6 +16,7 @@ from facade.alerts.routes import ALERT_ROUTES
 from facade.analysis.routes import ANALYSIS_ROUTES
 from facade.api.core_routes import SERVER_ROUTES
 from facade.api.handler_dependencies import AdapterState
+from facade.api.placement import PLACEMENT_ROUTES
 from facade.api.route_types import Route, Routes
 from facade.api.tokens import TOKEN_ROUTES
 from facade.api.topics import TOPIC_ROUTES
@@ -68,6 +69,7 @@ _PARTS: tuple[Routes | Adapter, ...] = (
     _adapter("sentry"),
     INVITATION_ROUTES,
     _adapter("elasticsearch"),
+    PLACEMENT_ROUTES,
     SERVER_ROUTES,
 )
 ADAPTERS = [part for part in _PARTS if isinstance(part, Adapter)]

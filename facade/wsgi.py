@@ -195,7 +195,7 @@ class _Facade:
             facade.subscriptions.stop()
             scheduler.loop.call_later(2 * settings.facade.deadline_s, facade.pools.close)  # after the last request
 
-        logs.set_shows_writes(shown=settings.logs_writes)
+        logs.set_shows_writes(shown=settings.logs_writes, with_texts=settings.logs.texts)
         facade = Assembly(
             scheduler,
             settings,

@@ -51,7 +51,7 @@ def run_messages(port: int, host: str, path: Path) -> None:
 
     settings = config.load(path, os.environ)
     process_setup.write_as_owner_of(path.parent / settings.storage.directory)
-    logs.set_shows_writes(shown=settings.logs_writes)
+    logs.set_shows_writes(shown=settings.logs_writes, with_texts=settings.logs.texts)
     address = _reachable(host, port)
     keys = process_setup.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
@@ -79,7 +79,7 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
     sys.modules.update(dict.fromkeys(UNUSED_ARROW_MODULES))  # type: ignore[arg-type]  # None makes an import fail
     settings, address = config.load(path, os.environ), _reachable(host, port)
     process_setup.write_as_owner_of(path.parent / settings.storage.directory)
-    logs.set_shows_writes(shown=settings.logs_writes)
+    logs.set_shows_writes(shown=settings.logs_writes, with_texts=settings.logs.texts)
     keys = process_setup.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
         log.warning(warning)

@@ -8,8 +8,8 @@ from msgspec import UNSET, Meta, Struct, convert
 
 from common import VERSION
 from common.protocol.cluster_identity import Profile
-from common.protocol.log_message import Cursor
-from common.protocol.requests_and_replies import LookupResult, Name, Reason, State, Wire, WireReply, WireRequest
+from common.protocol.log_message import Cursor, MessageId
+from common.protocol.requests_and_replies import LOG, LookupResult, Name, Reason, State, Wire, WireReply, WireRequest
 from common.topics import Topic, TopicSettings
 
 REPORTED_TOPICS = 1_000  # limit on the topics of a report; those that were declared once may still be stored
@@ -111,6 +111,33 @@ class MapReport(Struct, frozen=True, kw_only=True):
 
     shares: Annotated[tuple[tuple[Name, Count], ...], Meta(max_length=1_000)]
     unverified_s: Annotated[float, Meta(ge=0)]
+
+
+MAP_WAIT_S = 0.5  # how long a node waits for the map before it answers FindInMap
+SHOWN_CHARACTERS = 200  # of each value in FoundInMap
+
+
+class FindInMap(WireRequest, frozen=True, kw_only=True):
+    """Asks a logging node what the Hazelcast map has under these ids. Answered by FoundInMap."""
+
+    SUBJECT = LOG
+
+    ids: Annotated[tuple[MessageId, ...], Meta(max_length=100)]
+
+
+class OwnedEntry(NamedTuple):
+    """The key of an entry of the map, the start of its value, and host:port of the member that owns it."""
+
+    key: MessageId
+    value: str
+    member: Name
+
+
+class FoundInMap(WireReply, frozen=True, kw_only=True):
+    """The entries that were found, in the order of the request, and why others may exist, if they may."""
+
+    found: Annotated[tuple[OwnedEntry, ...], Meta(max_length=100)] = ()
+    problem: Reason = ""
 
 
 class ArchiveReport(Struct, frozen=True, kw_only=True):

@@ -246,6 +246,7 @@ register(
     *(snapshot_transfer.FetchRecords, snapshot_transfer.FetchedRecords),
     *(admin.Inspect, admin.Report, admin.ListLeases, admin.Leases),
     *(admin.Compact, admin.Compacted, admin.FindExcess, admin.Excess, admin.ConfirmLimits),
+    *(admin.FindInMap, admin.FoundInMap),
     *(token_files.ReadTokenFile, token_files.FileTokens),
     *(roster_exchange.ShareHosts, roster_exchange.HostsShared),
     *(cluster_identity.Identify, cluster_identity.Identified),

@@ -25,6 +25,7 @@ from structlog.typing import EventDict, Processor, WrappedLogger
 
 from common.telemetry import request_context
 
+LOGGED_CHARACTERS = 200  # of the text of a stored message: enough to recognise it
 FAILURE_INTERVAL_S = 60.0  # far above the time in which a shipper sends a line back
 
 
@@ -62,10 +63,13 @@ def configure(service: str, stream: TextIO | None = None) -> None:
     logging.basicConfig(level=logging.INFO, handlers=[handler], force=True)
 
 
-def set_shows_writes(*, shown: bool) -> None:
-    """Decide whether this process logs each write. If it does, a shipper that sends its log back never finishes."""
-    global _shows_writes  # noqa: PLW0603 (as in `configure`)
-    _shows_writes = shown
+def set_shows_writes(*, shown: bool, with_texts: bool = False) -> None:
+    """Decide whether this process logs each write, and whether it adds the text of the message.
+
+    If it logs writes, a shipper that sends its log back never finishes.
+    """
+    global _shows_writes, _shows_texts
+    _shows_writes, _shows_texts = shown, with_texts
     _failures_due_s.clear()
     # Waitress warns about each request that waits for a thread.
     logging.getLogger("waitress.queue").filters = [lambda _: should_log_failure("waitress.queue")]
@@ -74,6 +78,14 @@ def set_shows_writes(*, shown: bool) -> None:
 def shows_writes() -> bool:
     """True if lines that successful writes cause are wanted."""
     return _shows_writes
+
+
+def shown_text(text: str, topic: str) -> str | None:
+    """Return what the log line of a write may show of its text, or None if it must show nothing.
+
+    Log files are beyond the reach of tokens and erasures, so they never get the texts of topics other than `default`.
+    """
+    return text[:LOGGED_CHARACTERS] if _shows_texts and not topic else None
 
 
 def should_log_failure(*failure_type: object, clock: Callable[[], float] = time.monotonic) -> bool:
@@ -195,6 +207,7 @@ def _non_blocking_write(stream: TextIO) -> Callable[[bytes], int] | None:
 _writer: _LineWriter | None = None
 _service = ""  # global, because a fork inherits the loggers that its parent has used, with their processors
 _shows_writes = True
+_shows_texts = False
 _failures_due_s: dict[tuple[object, ...], float] = {}
 _LEADING_FIELDS = dict.fromkeys(("time", "level", "service", "event"))  # for their order
 _LEVELS = {"warn": "warning", "exception": "error"}  # of the methods that are not named like their level

@@ -184,9 +184,12 @@ def log_fields(contexts: Sequence[RequestContext]) -> dict[str, list[str]]:
 
 
 def _log_stored(request: Append, appended: Appended) -> None:
-    """Log the ids under which posts are stored. Conflicts of idempotency keys are left out."""
+    """Log the node that took some posts, their texts, and their ids. Conflicts of idempotency keys are left out."""
     stored_as = appended.stored_as or ids_of(request.entries)
     indexes = [index for index in range(len(stored_as)) if index not in appended.conflicts]
     if indexes:
         contexts = [request.contexts[index] for index in indexes]
-        log.info("stored", node=appended.node, ids=[stored_as[index] for index in indexes], **log_fields(contexts))
+        message_ids = [stored_as[index] for index in indexes]
+        shown = [logs.shown_text(request.entries[index].msg, request.entries[index].topic) for index in indexes]
+        texts = {"msgs": shown} if any(shown) else {}
+        log.info("stored", node=appended.node, **texts, ids=message_ids, **log_fields(contexts))

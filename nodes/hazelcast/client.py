@@ -82,7 +82,11 @@ class MapClient:
         return self._map is not None and not self._is_disconnected
 
     async def put(self, messages: Iterable[Message]) -> None:
-        """Store the texts of messages under their ids, and wait for the backups."""
+        """Store the texts of messages under their ids, and wait for the backups.
+
+        This is `map.put_all`, with the same request to each partition. The public method is not used, because it
+        cancels its other requests when one fails, and the client leaks a cancelled request if its connection breaks.
+        """
         proxy, partitions = self._proxy(), self.partitions()
 
         # Hazelcast spreads keys over partitions, and each request goes to one. `Text` is a string in its wire format.
@@ -151,6 +155,11 @@ class MapClient:
             return {}
         members = self._client.cluster_service.get_members()
         return {str(member.uuid): f"{member.address.host}:{member.address.port}" for member in members}
+
+    def owner_of(self, key: str) -> str:
+        """The host:port of the member that owns a key; "" while that is not known."""
+        owners = self.owners()
+        return self.addresses().get(owners[Text(key).partition(len(owners))], "") if owners else ""
 
     def members(self) -> tuple[HazelcastMember, ...]:
         """The members that this node sees, each with the number of partitions that it owns."""

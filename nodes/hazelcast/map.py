@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 
 from common.errors import StoreError
 from common.flow_control.pacing import RateLimit, TokenBucket
+from common.protocol.admin import MAP_WAIT_S, SHOWN_CHARACTERS, FoundInMap, OwnedEntry
 from common.protocol.log_message import Message
 from common.protocol.packed_batch import WORTH_PACKING, Packed
 from common.telemetry import tracing
@@ -108,6 +109,21 @@ class MessageMap:
         page, from_disk = await self._journal.read_with_texts(after, limit, texts, topics)
         await self._digest_read(from_disk)
         return page, len(page.entries) - len(from_disk)
+
+    async def find(self, message_ids: Sequence[str]) -> FoundInMap:
+        """Return what the map itself has under some ids, and the owner of each entry. The texts are not verified."""
+        values: dict[str | None, str | None] = {}
+        has_answered = False
+        if self.requests.is_responsive():
+            request = self.requests.start(self._client.get(message_ids, into=values))
+            await asyncio.wait([request], timeout=MAP_WAIT_S)
+            has_answered = request.done() and request.result()
+        found = tuple(
+            OwnedEntry(key, text[:SHOWN_CHARACTERS], self._client.owner_of(key))
+            for key in message_ids
+            if (text := values.get(key)) is not None
+        )
+        return FoundInMap(found=found, problem="" if has_answered else "a Hazelcast member does not answer")
 
     async def _verified_texts(self, message_ids: Sequence[str]) -> dict[str, KnownText]:
         """Get the texts that the map returns within READ_S, and that match their digests."""

@@ -21,6 +21,8 @@ from common.protocol.admin import (
     Compacted,
     ConfirmLimits,
     FindExcess,
+    FindInMap,
+    FoundInMap,
     Health,
     Inspect,
     Report,
@@ -96,7 +98,6 @@ class LoggingNode:
         gate: decides about sealing.
         agreement: on the settings of topics.
         retention: measures topics for peers, and slows floods down.
-        logs_texts: log lines have the start of each text that is stored in `default`; an erasure does not reach them.
         now_ms: returns milliseconds since 1970.
 
     Attributes:
@@ -115,7 +116,6 @@ class LoggingNode:
         gate: SealingGate,
         agreement: Agreement,
         retention: RetentionJob,
-        logs_texts: bool = False,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self._address = address
@@ -135,7 +135,7 @@ class LoggingNode:
         self._archiver: Archiver | None = None
         self._own_member = ""
         self._barrier = barrier = ReadBarrier(replicator)
-        self._appends = AppendHandler(journal, replicator, barrier, retention, logs_texts=logs_texts, now_ms=now_ms)
+        self._appends = AppendHandler(journal, replicator, barrier, retention, now_ms=now_ms)
         scanner = Scanner(journal)
         self._reads = ReadHandler(journal, replicator, barrier, scanner)
         queries = QueryHandler(address, scanner, barrier)
@@ -155,6 +155,7 @@ class LoggingNode:
             Match: (matches.match, HOLD_S),
             Forget: (erasures.forget, HOLD_S),
             FindErased: (erasures.find_erased, HOLD_S),
+            FindInMap: (self._find_in_map, HOLD_S),
             Tail: (self._reads.tail, HOLD_S),
             Ping: (self._ping, HOLD_S),
             Inspect: (lambda _: self.report(), HOLD_S),
@@ -277,6 +278,11 @@ class LoggingNode:
             return compacted
         await self._archiver.flush()
         return structs.replace(await self._gate.compact(request), before_bytes=compacted.before_bytes)
+
+    async def _find_in_map(self, request: FindInMap) -> FoundInMap:
+        if not self._reads.map:
+            return FoundInMap(problem=f"{self._address} has no map")
+        return await self._reads.map.find(request.ids)
 
     async def _confirm_limits(self, request: ConfirmLimits) -> Failure | Report:
         return await self._agreement.confirm(request) or await self.report()

@@ -197,7 +197,6 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
             gate=sealing,
             agreement=agreement,
             retention=retention,
-            logs_texts=settings.logs.texts,
         )
         snapshots = snapshot_transfer.SnapshotSource(options.journal.resolve(), recovery)
         node.offer_snapshots(snapshots)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import InvalidMessageError, TableLimitError
 from common.protocol import requests_and_replies
-from common.protocol.admin import HEALTH, Health, Inspect, report
+from common.protocol.admin import HEALTH, FindInMap, FoundInMap, Health, Inspect, OwnedEntry, report
 from common.protocol.log_message import VectorEntry
 from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
 from common.protocol.requests_and_replies import (
@@ -113,6 +113,7 @@ class MemoryNode:
                 request,
                 requests_and_replies.Erase
                 | requests_and_replies.Forget
+                | FindInMap
                 | ReadSince
                 | ReadTotal
                 | Tail
@@ -121,6 +122,10 @@ class MemoryNode:
             ):
                 return await getattr(self, type(request).__name__.lower(), self.scan)(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
+
+    async def findinmap(self, request):
+        """Its map has every message, whatever the topic."""
+        return FoundInMap(found=tuple(OwnedEntry(key, "in the map", "member:5701") for key in request.ids))
 
     async def readtotal(self, request):
         count, last_id = await self.journal.total(request.topics)

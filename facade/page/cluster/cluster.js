@@ -1,6 +1,7 @@
 // The state of the cluster, as this facade sees it.
 import { Charts } from "./charts.js";
 import { html, Navigation, useTitle } from "../elements.js";
+import { Placement } from "./placement.js";
 import { Account, SignIn } from "../signin.js";
 import { Stale } from "../stale.js";
 import { judged, State, useCluster } from "./state-badge.js";
@@ -35,6 +36,7 @@ export function ClusterView() {
         html`
         ${view.warnings.map((warning) => html`<p class="notice" role="note" key=${warning}>${warning}</p>`)}
         <${Nodes} view=${view} />
+        <${Placement} view=${view} />
         ${view.topics && html`<${Topics} view=${view} />`}
         <${Members} view=${view} />
         <${Charts} sample=${view.traffic} />

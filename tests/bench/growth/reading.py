@@ -113,6 +113,7 @@ ROUTES = [
     *(route(f"GET {path}", "status") for path in ("/ready", "/readyz", "/livez")),
     route("GET /v1/cluster", "logging_nodes"),
     route("GET /v1/history", "samples"),
+    route("GET /v1/placement", '"node"'),
     route("GET /v1/limits", "body_bytes"),
     route("GET /metrics", "threefold_"),
     route("GET /openapi.json", "/v1/messages"),

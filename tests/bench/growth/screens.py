@@ -84,5 +84,5 @@ SCREENS = [
     changes("Changes"),
     overview("Overview"),
     sources("Sources"),
-    screen("Cluster", Request("GET /v1/history", "samples")),
+    screen("Cluster", Request("GET /v1/history", "samples"), Request("GET /v1/placement", '"node"')),
 ]

@@ -49,6 +49,7 @@ def test_the_state_of_the_cluster_is_one_word_that_opens_its_own_view(strict_pag
     headings = strict_page.locator("section > h2").all_text_contents()
     assert [
         "Logging nodes",
+        "The newest messages",
         "The last five minutes",
         "What happened",
         "Other processes",

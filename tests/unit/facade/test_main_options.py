@@ -97,7 +97,7 @@ def test_the_facade_of_a_host_gets_its_tokens_and_the_keys_of_that_host(start, m
     assert program.RosterFile.of.return_value is given["hosts"]
     assert "logs.test:5000" == program.process_setup.keyring_of.call_args.args[2]
     assert 100 == parts.HttpServer.call_args.kwargs["limits"].connections
-    parts.logs.set_shows_writes.assert_called_once_with(shown=False)
+    parts.logs.set_shows_writes.assert_called_once_with(shown=False, with_texts=False)
 
 
 def test_sigterm_and_sigint_stop_a_facade_in_good_order(start):

@@ -200,7 +200,7 @@ def test_the_limits_of_a_host_reach_the_server_and_the_previous_facade_retires(m
     first.args[2].set.assert_called_once()
     deadline_s = config.Config().facade.deadline_s
     machine.scheduler.loop.call_later.assert_called_once_with(2 * deadline_s, machine.assembly.return_value.pools.close)
-    wsgi.logs.set_shows_writes.assert_called_with(shown=False)
+    wsgi.logs.set_shows_writes.assert_called_with(shown=False, with_texts=False)
 
 
 def test_a_refusal_says_whether_the_host_is_missing_or_its_settings_are_wrong(machine, monkeypatch, logged):

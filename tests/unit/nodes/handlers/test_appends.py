@@ -63,7 +63,7 @@ class Node:
         self.retention = Mock(flooded=tuple, wait_if_behind=AsyncMock())
 
     async def append(self, *entries, **options):
-        handler = AppendHandler(self, self, self, self.retention, logs_texts=False, now_ms=lambda: 10)
+        handler = AppendHandler(self, self, self, self.retention, now_ms=lambda: 10)
         return await handler.append(Append(entries=entries, **{"ticket": 1, **options}))
 
     async def read(self, _request, read):

@@ -232,3 +232,20 @@ def test_only_the_newest_digests_are_kept_in_any_order_of_arrival(step):
     for record in records[::step] * 2:
         digests.add(1, record)
     assert records[-CAPACITY:] == tuple(record for record in records if digests.verify(record.id, record.msg))
+
+
+@in_virtual_time
+async def test_a_look_into_the_map_shows_what_it_has_and_says_if_it_does_not_answer():
+    node = Node()
+    node.client.owner_of = lambda _key: "member:5701"
+    kept, changed, lost = await node.store([Message(new_id(), text) for text in ("a" * 500, "b", "c")])
+    node.client.texts[changed.id] = "by another client"
+    del node.client.texts[lost.id]
+    message_ids = [lost.id, changed.id, kept.id]
+
+    reply = await node.map.find(message_ids)
+    assert ((changed.id, "by another client", "member:5701"), (kept.id, "a" * 200, "member:5701")) == reply.found
+    assert "" == reply.problem
+
+    node.client.delay_s = 60
+    assert "does not answer" in (await node.map.find(message_ids)).problem

@@ -210,10 +210,10 @@ async def test_a_message_that_is_sent_twice_is_stored_once():
         assert [entry] == await messages_in(one.journal)
 
 
-async def test_a_node_shows_a_topic_only_to_requests_for_it(logged):
+async def test_a_node_shows_a_topic_only_to_requests_for_it(logged, monkeypatch):
     """In pages, in both forms of a Tail, and never in its log lines."""
     async with on() as one:
-        one.node._appends._logs_texts = True
+        monkeypatch.setattr("common.telemetry.logs._shows_texts", True)
         entries = tuple(Message(ids.new_id(), f"text of {topic}", topic=topic) for topic in ("", "audit", "_own"))
         await one.node.handle(Append(entries=entries, contexts=(RequestContext("order-7", TRACEPARENT),) * 3))
         assert ["text of ", None, None] == [line.get("msg") for line in logged if line["event"] == "stored"]
