@@ -1,5 +1,6 @@
-"""Runs the walk-through "Kill two nodes" of docs/start/failover.md, of which README.md shows an excerpt."""
+"""Runs the assignment's page, docs/start/failover.md, of which README.md shows an excerpt."""
 
+import ast
 import os
 import re
 import subprocess
@@ -26,6 +27,7 @@ DIFFERENT = {  # what differs in each run; spaces come first, since a table pads
     r"00-[0-9a-f]{32}-[0-9a-f]{16}-00": "<traceparent>",
     r"[0-9a-f]{32}": "<trace>",
     r"(localhost|127\.0\.0\.1):\d+": "<address>",
+    r"\S*logs/(facade|logging)(-\d)?": r"logs/\1",
     r"│ \d \(": "│ <node> (",
     r"━+": "━",
     r"\d+\.\d s": "<seconds>",
@@ -34,7 +36,7 @@ DIFFERENT = {  # what differs in each run; spaces come first, since a table pads
     r"│ \d+ │ ready": "│ <pid> │ ready",
 }
 # Commands that only look. On a busy machine the summary of the log, the map and the status may take a while.
-LOOKS = re.compile(r"^curl localhost|send_get_req|cluster map|threefold status")
+LOOKS = re.compile(r"^curl localhost|^grep|send_get_req|cluster map|threefold status")
 RETRY_S = 1.0  # between two such commands, which take CPU time from the cluster that they wait for
 
 
@@ -64,7 +66,8 @@ def difference(command, output, environ):
         return f"exit code {ended.returncode}\n{ended.stdout}{ended.stderr}"
     printed = iter(map(comparable, ended.stdout.splitlines()))
     for line in map(comparable, output):
-        if line not in printed:
+        pattern = re.escape(line).replace("…", ".*")
+        if not any(re.fullmatch(pattern, candidate) for candidate in printed):
             return f"no {line!r} in its place in:\n{ended.stdout}"
     return ""
 
@@ -95,6 +98,18 @@ def test_the_readme_shows_an_excerpt():
     assert [] == [line for line in excerpt.splitlines() if line not in remaining]
 
 
+def test_each_function_of_the_table_is_in_the_file_that_it_links_to():
+    files = dict(re.findall(r"^\[`(.+)`]: (.+)$", WALK, re.MULTILINE))
+    names = set(re.findall(r"\[`([\w.]+)`](?![(:])", WALK))
+    assert len(names) >= 15
+
+    for name in names:
+        scope = ast.parse((ROOT / "docs/start" / files[name]).read_text())
+        for part in name.split("."):
+            scope = next((node for node in scope.body if getattr(node, "name", "") == part), None)
+            assert scope, f"{files[name]} has no {name}"
+
+
 @pytest.mark.needs("curl")
 def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path):
     """Each command exits with 0, and prints the documented lines in the same order. A table says if it is cut."""
@@ -107,8 +122,8 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
     commands = list(walk_through())
     assert len(commands) >= 10
     for command, output in commands:
-        typed = command.replace("localhost:5000", facade)
-        if "test_shut_down" in command:
+        typed = command.replace("localhost:5000", facade).replace("data/logs", str(cluster_of_reader.folder / "logs"))
+        if "kill_node.sh 1 2" in command:
             server = urllib3.request("GET", f"http://{facade}/livez", timeout=60.0).headers.get("Server")
             assert "waitress" == server
             wait_for_all_nodes(cluster_of_reader)
