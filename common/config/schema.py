@@ -67,7 +67,8 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Address, Meta(description="host:port at which the server listens; if unset, `serve` uses `--host` and `--port`")
     ] = "127.0.0.1:5000"
     server: Annotated[
-        Literal["built-in", "waitress"], Meta(description="the HTTP server; waitress has no HTTPS and no WebSockets")
+        Literal["built-in", "waitress"],
+        Meta(description="the HTTP server; waitress has no HTTPS and no WebSockets; if unset, `cluster up` uses it"),
     ] = "built-in"
     tls_cert: Annotated[
         Location, Meta(description="PEM certificate, then its chain: turns on HTTPS; relative to config.toml's folder")

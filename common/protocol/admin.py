@@ -126,15 +126,15 @@ class FindInMap(WireRequest, frozen=True, kw_only=True):
 
 
 class OwnedEntry(NamedTuple):
-    """The key of an entry of the map, the start of its value, and host:port of the member that owns it."""
+    """The key of an entry of the map, the start of its value, and host:port of its owner; "" if that is unknown."""
 
     key: MessageId
     value: str
-    member: Name
+    member: str
 
 
 class FoundInMap(WireReply, frozen=True, kw_only=True):
-    """The entries that were found, in the order of the request, and why others may exist, if they may."""
+    """The entries that were found, in the order of the request. `problem` says why entries may be missing."""
 
     found: Annotated[tuple[OwnedEntry, ...], Meta(max_length=100)] = ()
     problem: Reason = ""

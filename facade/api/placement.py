@@ -40,7 +40,7 @@ class PlacedEntry(Struct, frozen=True):
 
     key: Id
     value: Excerpt
-    member: Annotated[str, Meta(description="host:port of the member")]
+    member: Annotated[str, Meta(description="host:port of the member; empty while members die or join")]
 
 
 class Placement(Struct, frozen=True):
@@ -56,8 +56,11 @@ class Placement(Struct, frozen=True):
 def get_placement(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     query_string.refuse_unknown(request.params, tuple(TOPICS))
     newest = _newest(services.client)
-    has_other_topics = any(message.topic for message in newest.entries)
-    in_map = _find_in_map(services.client, _newest(services.client.within(("",))) if has_other_topics else newest)
+    newest_of_default = newest  # The map has only that topic.
+    if any(message.topic for message in newest.entries):
+        newest_of_default = _newest(services.client.within(("",)))
+    in_map = _find_in_map(services.client, newest_of_default)
+
     messages = [ReceivedMessage(message.id, message.msg[:SHOWN_CHARACTERS], message.node) for message in newest.entries]
     entries = [PlacedEntry(*entry) for entry in in_map.found]
     json_body.answer(response, Placement(messages, entries, in_map.problem or UNSET))

@@ -14,7 +14,7 @@ from scripts.launcher.free_ports import free_addresses
 # Making the archive takes 5 s, and minutes beside much other work. It saves each member about a second.
 BEFORE_START_S = 30.0  # the time limit if somebody waits for a start
 AHEAD_OF_TIME_S = 300.0  # the time limit during an installation
-REPORT_S = 10.0  # between two lines that say that it goes on
+REPORT_S = 10.0  # the interval between progress lines
 KEPT_ARCHIVES = 4  # of 42 MB each: other clones and other versions of Java have their own
 
 

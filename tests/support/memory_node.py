@@ -124,8 +124,8 @@ class MemoryNode:
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
     async def findinmap(self, request):
-        """Its map has every message, whatever the topic."""
-        return FoundInMap(found=tuple(OwnedEntry(key, "in the map", "member:5701") for key in request.ids))
+        """Its map has every message, whatever the topic, and knows no owner, as just after a kill."""
+        return FoundInMap(found=tuple(OwnedEntry(key, "in the map", "") for key in request.ids))
 
     async def readtotal(self, request):
         count, last_id = await self.journal.total(request.topics)

@@ -50,7 +50,7 @@ function Received({ messages, downNodes }) {
 function MapEntries({ entries, problem }) {
   const rows = entries.map(({ key, value, member }) => ({
     key,
-    cells: [html`<${Excerpt} text=${value} />`, member, key],
+    cells: [html`<${Excerpt} text=${value} />`, member || "unknown", key],
   }));
   const caption = html`The other members have backups. <code>threefold cluster map</code> shows more.`;
   return html`<div class="map-entries">
@@ -65,7 +65,7 @@ export function Placement({ view }) {
   const downNodes = view.logging_nodes.filter((node) => node.status === "down").map((node) => node.address);
   return html`<section class="placement">
     <h2>The newest messages</h2>
-    ${error && html`<p class="notice" role="note">${placement ? "These tables are out of date" : "They cannot be read"}: ${error}</p>`}
+    ${error && html`<p class="notice" role="note">${placement ? "These tables are out of date" : "The messages cannot be read"}: ${error}</p>`}
     ${placement && html`<${Received} messages=${placement.messages} downNodes=${downNodes} />`}
     ${placement && view.hazelcast.members.length > 0 && html`<${MapEntries} entries=${placement.map} problem=${placement.map_problem} />`}
   </section>`;

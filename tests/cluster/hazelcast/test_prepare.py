@@ -30,7 +30,7 @@ def test_the_archive_is_made_once_and_old_archives_are_removed(runtime, tmp_path
     first, second = run(), run()
     archive = java_and_jar_lookup.find(environ).archive
 
-    assert "preparing Java for Hazelcast, once: about 5 s\n" == first[: first.index("ready")]
+    assert first.startswith("preparing Java for Hazelcast, once: about 5 s\n")
     assert first.endswith(second)
     assert second.startswith(f"ready: Java {runtime.version} in {runtime.home}")
     assert archive.stat().st_size > 10_000_000

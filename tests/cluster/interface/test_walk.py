@@ -121,6 +121,7 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
     }
     commands = list(walk_through())
     assert len(commands) >= 10
+    has_eleven_messages = True  # whenever a table is shown
     for command, output in commands:
         typed = command.replace("localhost:5000", facade).replace("data/logs", str(cluster_of_reader.folder / "logs"))
         if "kill_node.sh 1 2" in command:
@@ -136,6 +137,8 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
         while found := difference(typed, output, environ):
             assert time.monotonic() < ends_s, f"{command}: {found}"
             time.sleep(RETRY_S)
-        if command.endswith(("cluster received", "cluster map")):
+        if "threefold send" in command:
+            has_eleven_messages = False
+        if has_eleven_messages and re.search("cluster (received|map)", command):
             assert "only the newest 10;" in notes(f"{typed} --limit 10", environ)
             assert "only the newest" not in notes(f"{typed} --limit 11", environ)
