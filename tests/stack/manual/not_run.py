@@ -30,7 +30,7 @@ EXEMPTIONS = [
     Exemption("README", "^Kill two nodes", 8, WALK),
     Exemption("README", "threefold (serve|keys init)", 3, HOSTS),
     Exemption("README", "sudo threefold", 5, GROWING),
-    Exemption("failover", ": sh: (?!hz-mc)", 18, WALK),
+    Exemption("failover", "^(?!Pause|Watch)", 18, WALK),
     Exemption("install", "threefold serve", 1, HOSTS),
     Exemption("tutorial", ": (sh|toml): (?!pipx)", 26, "tests/cluster/test_tutorial.py"),
     Exemption("backup", "^(Back up the log|Verify)", 2, SERVE),
@@ -61,7 +61,8 @@ EXEMPTIONS = [
     Exemption("tokens", "^Require tokens", 2, "tests/stack/manual/setting.py"),
     Exemption("tokens", "^(Add and revoke|Rotate)", 6, "tests/cluster/test_runbooks.py"),
     # No test runs these as they are written. Try them by hand when they change.
-    Exemption("failover", "hz-mc", 2, "needs Hazelcast's Management Center, a separate download"),
+    Exemption("failover", "^Pause", 3, "finds its process by a fixed port"),
+    Exemption("failover", "^Watch", 2, "needs Hazelcast's Management Center, a separate download"),
     Exemption("README", "pipx", 2, INDEX),
     Exemption("README", "sh: make", 2, "runs the demo or the tests"),
     Exemption("install", "pipx", 1, INDEX),
