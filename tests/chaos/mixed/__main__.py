@@ -80,6 +80,14 @@ NEEDED_FOLDERS = {  # An activity is left out for a checkout without its folder.
     "notes": "facade/error_tracking/notes",
     "marks": "facade/error_tracking/notes",  # Limited marks came in the same release.
 }
+# Faults may spoil all of the few steps of these activities. The load then goes on until each is in the tally.
+RARE_SUCCESSES = {
+    "bulk-erasures": "bulk erasures",
+    "long-entries": "long entries",
+    "source-maps": "source maps",
+    "notes": "notes",
+    "marks": "marks",
+}
 CONSUMERS = ("consumer", "audit-consumer", "debug-consumer")
 FAULTS = {
     "outage": Faults.outage,
@@ -99,7 +107,7 @@ CALM_S = (1.0, 5.0)  # between two faults
 FINAL_S = 90.0  # for each of the final checks to succeed
 
 
-def run(stage, ledger, seed, seconds, without, say):
+def run(stage, ledger, seed, seconds, slowness, without, say):
     """Load a history, run the clients and the faults for some seconds, and check the final state.
 
     Raises:
@@ -124,7 +132,7 @@ def run(stage, ledger, seed, seconds, without, say):
         first_entry = rules and _oldest_alert_entry(stage)
         stage.bucket.latency_s = LATENCY_S
         say("the history is in the bucket")
-        with _running(stage, ledger, seed, [name for name in ACTIVITIES if name not in without]) as clients:
+        with _running(stage, ledger, seed, slowness, [name for name in ACTIVITIES if name not in without]) as clients:
             ends_s, names = time.monotonic() + seconds, [name for name in FAULTS if name not in without]
             faults = Faults(stage, ledger, chance, ends_s)
             for done, name in enumerate(_rounds(names, chance)):
@@ -136,6 +144,8 @@ def run(stage, ledger, seed, seconds, without, say):
                     FAULTS[name](faults)
                     ledger.note(name)
             stage.bucket.latency_s = 0.0  # This only saves time, also for a compaction that is under way.
+            awaited = [tallied for name, tallied in RARE_SUCCESSES.items() if name not in without]
+            background_processes.wait_until(lambda: all(map(ledger.tally.get, awaited)), FINAL_S)
         say("final checks")
         if rules:
             _await_compaction(stage, ledger, operator, first_entry)
@@ -159,7 +169,7 @@ def _rounds(names, chance):
 
 
 @contextmanager
-def _running(stage, ledger, seed, names):
+def _running(stage, ledger, seed, slowness, names):
     """Run some activities during the block, each in a thread; yields their clients by name."""
     stop, clients = threading.Event(), {}
 
@@ -167,13 +177,15 @@ def _running(stage, ledger, seed, names):
         (step, pause_s), chance = ACTIVITIES[name], random.Random(f"{seed} {name}")
         with client(stage.address, REQUEST_S) as http:
             clients[name] = Client(stage, ledger, http, chance)
-            while not stop.wait(chance.uniform(0, 2 * (pause_s or 0))):
+            wait_s = chance.uniform(0, pause_s or 0)  # The first step comes early, so that a short run has it.
+            while not stop.wait(wait_s):
                 try:
                     step(clients[name])
                 except Exception:  # such as a malformed answer; a thread that ended silently would pass the run
                     ledger.violate("error", f"{name}: {traceback.format_exc()}")
                 if pause_s is None:
                     return
+                wait_s = slowness * chance.uniform(0, 2 * pause_s)
 
     threads = [threading.Thread(target=repeat, args=[name]) for name in names]
     for thread in threads:
@@ -273,13 +285,14 @@ def _restore(stage, ledger, reader, rules, searches, marks, notes, maps, label, 
 
 @click.command()
 @click.option("--seconds", default=180.0, show_default=True, help="Duration of the load; at least three whole faults.")
+@click.option("--slowness", default=1.0, show_default=True, help="Factor for the pauses of the clients.")
 @click.option("--seed", default=1, show_default=True, help="Seed of the random choices.")
 @click.option("--checkout", help="Folder or commit whose code the cluster runs; by default this checkout.")
 @click.option("--without", default="", help=f"What to leave out, with commas: {', '.join(OPTIONAL)}.")
 @click.option("--min-in-sync", default=1, show_default=True, help="The setting [storage] min_in_sync.")
 @click.option("--keep", type=click.Path(path_type=Path), help="New folder in which journals and logs stay.")
 @click.option("--report", type=click.Path(path_type=Path), help="JSON file for the result.")
-def main(seconds, seed, checkout, without, min_in_sync, keep, report):
+def main(seconds, slowness, seed, checkout, without, min_in_sync, keep, report):
     """Run every kind of client and fault at once on a real cluster; exit with 1 if a promise was broken."""
     without = set(filter(None, without.split(",")))
     if unknown := without - set(OPTIONAL):
@@ -302,7 +315,7 @@ def main(seconds, seed, checkout, without, min_in_sync, keep, report):
         without |= {name for name, needed in NEEDED_FOLDERS.items() if not (code / needed).is_dir()}
         with staged(folder, code, min_in_sync, has_topics=has_topics) as stage:
             try:
-                run(stage, ledger, seed, seconds, without, say)
+                run(stage, ledger, seed, seconds, slowness, without, say)
             except convergence.FAILURES as error:
                 ledger.violate("unhealed", str(error))
             ledger.note("sets of runs", len(divided_sets(stage.objects)))

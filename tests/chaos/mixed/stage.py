@@ -21,7 +21,7 @@ from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 
 NODES = (1, 2, 3)
-LIMIT_BYTES = 4_000_000  # retention_gb
+LIMIT_BYTES = 2_000_000  # retention_gb
 AUDIT, DEBUG, SCRATCH = "audit", "debug", "scratch"  # only one client writes to the last
 DEBUG_BYTES, SCRATCH_BYTES = 400_000, 200_000  # retention_gb of these topics
 LIMITS = {DEFAULT: LIMIT_BYTES, AUDIT: math.inf, DEBUG: DEBUG_BYTES, SCRATCH: SCRATCH_BYTES}

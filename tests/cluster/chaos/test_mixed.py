@@ -22,7 +22,9 @@ def test_history_that_moves_breaks_no_promise(tmp_path):
     backup restore the log without the erased messages.
     """
     report = tmp_path / "report.json"
-    ended = run_program("tests.chaos.mixed", "--seconds", "40", "--report", str(report), timeout_s=500)
+    ended = run_program(
+        "tests.chaos.mixed", "--seconds", "30", "--slowness", "3", "--report", str(report), timeout_s=500
+    )
     assert 0 == ended.returncode, ended.stdout + ended.stderr
     tally = json.loads(report.read_text())["tally"]
 
