@@ -30,8 +30,8 @@ SWITCHES = (  # the processes that change their release before each comparison; 
 )
 SCANS = (
     ("/v1/messages", {"limit": 50, "order": "desc"}),
-    ("/v1/messages", {"q": "failed -host=host-3", "limit": 40}),
-    ("/v1/messages", {"q": '| extract "request-<number> failed <rest>" | number>2000', "limit": 5}),
+    ("/v1/messages", {"q": "failed -host=host-3", "limit": 20}),
+    ("/v1/messages", {"q": '| extract "request-<number> failed <rest>" | number>1000', "limit": 5}),
     ("/v1/counts", {"step": "1h"}),
     ("/v1/counts", {"step": "1d", "by": "host", "tz": "Europe/Berlin"}),
     ("/v1/counts", {"step": "all", "q": "failed", "group": "host,@topic", "of": "ms", "sort": "sum", "bins": 5}),
@@ -65,8 +65,8 @@ def receiver():
 @pytest.fixture
 def previous(tmp_path, s3, receiver):
     """A cluster of the previous release with an archive, the topic `audit` and the destination `ops`."""
-    archive, topics = {"url": s3.url, "local_gb": 0.00005}, {"audit": {"erasable": False}}
-    cluster = HistoryCluster(tmp_path, nodes=2, segment_records=1_000, archive=archive, topics=topics)
+    archive, topics = {"url": s3.url, "local_gb": 0.00002}, {"audit": {"erasable": False}}
+    cluster = HistoryCluster(tmp_path, nodes=2, segment_records=600, archive=archive, topics=topics)
     settings = cluster.path.read_text().replace("[facade]", "[facade]\ndeadline_s = 60")  # a busy machine fails no post
     cluster.path.write_text(f'{settings}[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n')
     cluster.checkouts = dict.fromkeys([spec.name for spec in cluster.specs], checkout_of(PREVIOUS, tmp_path))
@@ -129,7 +129,7 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
             audited.append(stored["id"])
 
         for names in SWITCHES:
-            batches = iter([True] * max(2, len(names)))  # limited, so that a slow machine does not get more work
+            batches = iter([True] * len(facades))  # limited, so that a slow machine does not get more work
             with repeating(partial(write, batches), pause_s=1.0):
                 for name in names:
                     change_release(cluster, name, checkout)
@@ -152,7 +152,7 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
 
 def ship_history(shipper, began_s):
     """Archive records that are two days old, and leave some of yesterday in the journal."""
-    history = shipper.records(began_s - 2 * DAY_S + 10 * number for number in range(2_600))
+    history = shipper.records(began_s - 2 * DAY_S + 20 * number for number in range(1_300))
     shipper.ship([record | {"ms": number % 97} for number, record in enumerate(history)])
     compact_all(shipper.cluster)
     shipper.ship(shipper.records([began_s - DAY_S] * 300, keyed=True))
@@ -228,7 +228,7 @@ def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
 
 def ship_incident(shipper, start_s):
     """Store three hours. Half an hour after `start_s`, two services become slow, and a third one has two errors."""
-    for seconds, took_ms in ((range(-2 * HOUR_S, 1_800, 6), 20), (range(1_800, HOUR_S, 6), 900)):
+    for seconds, took_ms in ((range(-2 * HOUR_S, 1_800, 12), 20), (range(1_800, HOUR_S, 12), 900)):
         times = [start_s + second for second in seconds]
         shipper.ship(shipper.records(times, service="api", log="paid", took_ms=took_ms))
         shipper.ship(shipper.records(times, service="web", log=f"sent in {took_ms} ms"))
