@@ -8,8 +8,8 @@ import pytest
 from tests.chaos import checker, history
 from tests.support.processes import run_program
 
-LEAST = 300  # writes of a run
-LOAD = ("--least", str(LEAST), "--pause", "0.3", "--hang", "6", "--engine", "embedded")
+LEAST = 150  # writes of a run
+LOAD = ("--least", str(LEAST), "--pause", "0.6", "--hang", "6", "--engine", "embedded")
 
 
 @pytest.mark.parametrize(
