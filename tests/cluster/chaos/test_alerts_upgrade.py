@@ -22,7 +22,7 @@ AWAY = ("spare", "pager")  # these are down during the upgrade
 LATE_MS = 300_000
 RATE = "request | stats count() as n, count() if (status>=500) as bad by host | math bad / n as rate | where rate>0.5"
 RULES = {
-    "orders": {"query": "declined", "by": "order", "cooldown": "2s"},
+    "orders": {"query": "declined", "by": "order", "cooldown": "4s"},
     "silence": {"query": "alive", "by": "host", "absent": "15s"},
     "errors": {"query": "request status>=500", "by": "host", "above": 2, "window": "20s", "every": "5s"},
     "rate": {"query": RATE, "window": "20s", "every": "5s"},
@@ -47,7 +47,7 @@ IS_OPEN = {
 
 
 class Senders:
-    """Hosts that are `alive` or `failing`, and a shop. Each `write` posts a second's worth of their logs."""
+    """Hosts that are `alive` or `failing`, and a shop. Each `write` posts two seconds' worth of their logs."""
 
     def __init__(self, site):
         self.alive, self.failing, self.orders = {"healthy", "late"}, {"failing", "late", "recovering"}, Counter()
@@ -118,7 +118,7 @@ def test_a_rolling_upgrade_repeats_nothing_loses_nothing_and_ends_nothing_falsel
     senders.post(*({"msg": "crashed", "host": "job"} for _ in range(5)))
     senders.post({"msg": TRACE.format("pay")})
     senders.alive.add("dying")
-    with repeating(senders.write, pause_s=1.0):
+    with repeating(senders.write, pause_s=2.0):
         eventually(lambda: has_told("pager", ("silence", "dead"), ("silence", "returning"), ("rate", "late")))
         eventually(lambda: has_told("pager", ("lasting", "recovering"), ("plain", "recovering")), timeout_s=60)
         eventually(lambda: "resolved" in [sent["occasion"] for sent in site.call("GET", "/v1/alerts/muted")["history"]])
