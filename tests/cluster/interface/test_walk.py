@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import time
+from functools import partial
 
 import pytest
 import urllib3
@@ -72,6 +73,10 @@ def difference(command, output, environ):
     return ""
 
 
+def has_entries(facade, count):
+    return count == (status_of(facade) or {}).get("hazelcast", {}).get("entries")
+
+
 def notes(command, environ):
     """What a command of `threefold` prints beside its output."""
     ended = threefold(*command.split()[1:], **environ)
@@ -128,9 +133,10 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
             server = urllib3.request("GET", f"http://{facade}/livez", timeout=60.0).headers.get("Server")
             assert "waitress" == server
             wait_for_all_nodes(cluster_of_reader)
-        if command.endswith("cluster map"):  # Asking for the status is much cheaper than repeating a command.
-            wait_for_members(cluster_of_reader, 1)
-            eventually(lambda: (status_of(facade) or {}).get("hazelcast", {}).get("entries") == 11)
+        if "cluster map" in command:  # Asking for the status is much cheaper than repeating a command.
+            entries, members = re.fullmatch(r"entries: (\d+); members: (.+)", output[-1]).groups()
+            wait_for_members(cluster_of_reader, len(members.split()))
+            eventually(partial(has_entries, facade, int(entries)))
         if command.endswith("grep safe:"):
             wait_for_all_nodes(cluster_of_reader)
         ends_s = time.monotonic() + (60 if LOOKS.search(command) else 0)
