@@ -6,6 +6,7 @@ The programs in `programs/planted` are built with Vite, webpack and esbuild, who
 import contextlib
 import functools
 import http.server
+import json
 import os
 import re
 import shutil
@@ -31,6 +32,8 @@ PLANTED = Path(__file__).parent / "programs" / "planted"
 MODULES = ROOT / "build" / "sentry" / "node_modules"
 SOURCES = {"storefront": "storefront.jsx", "kiosk": "Kiosk.vue", "worker": "worker.ts"}  # Each also has cart.js.
 BUGS = 10
+KIOSK_LIBRARIES = """<script src="/node_modules/vue/dist/vue.runtime.global.prod.js"></script>
+<script src="/dist/sdk/vue.js"></script>"""
 NO_TELEMETRY = {"SENTRY_CLI_NO_TELEMETRY": "1", "DO_NOT_TRACK": "1"}
 # The second build gets this code, which moves all lines, changes the minified names, and keeps `vatOf` from inlining.
 ADDITION = """const [zzzz, yyyy] = [globalThis.qqqqqqqqqqqq, globalThis.jjjjjjjjjjjj];
@@ -82,8 +85,8 @@ def wait_until_loaded(client, folder, service, dsn):
 
 def click_all_buttons(browser, folder, origin, service, dsn):
     script = script_of(folder, service).relative_to(folder)
-    sdk = '<script src="/dist/sdk/vue.js"></script>' if service == "kiosk" else ""
-    html = f'<!doctype html><main></main>{sdk}<script type="module" src="/{script}"></script>'
+    libraries = KIOSK_LIBRARIES if service == "kiosk" else ""
+    html = f'<!doctype html><main></main>{libraries}<script type="module" src="/{script}"></script>'
     (folder / "index.html").write_text(html)
     page = browser.new_page()
     page.goto(f"{origin}/?{urlencode({'dsn': dsn})}")
@@ -105,16 +108,21 @@ def planted_in(folder, service):
 
 
 def found_in(client, service):
-    """Return the file, the line and the function on the page of each kind that has the events of two builds."""
+    """Return the file, the line and the function of each event of the second build. One page must show the same."""
     events = eventually(
         lambda: (found := list(client.read(f"@service={service} level>=error")))[2 * BUGS - 1 :] and found
     )
     places = []
-    for page in (client.error(at=message.id) for message in events[BUGS:]):
-        frame = next(frame for frame in page["occurrence"]["stack"]["exceptions"][0]["frames"] if frame["in_app"])
-        if page["messages"] == 2:
-            places.append((frame["path"], frame["line"], frame["function"].rpartition(".")[2]))
-    return set(places)
+    for message in events[BUGS:]:
+        frames = json.loads(message.fields["sentry.exception"])[-1]["stacktrace"]["frames"]
+        frame = next(frame for frame in reversed(frames) if frame["in_app"] and "lineno" in frame)
+        places.append((frame.get("abs_path") or frame["filename"], frame["lineno"], frame["function"]))
+
+    page = client.error(at=events[-1].id)
+    frame = next(frame for frame in page["occurrence"]["stack"]["exceptions"][0]["frames"] if frame["in_app"])
+    assert places[-1] == (frame["path"], frame["line"], frame["function"])
+    assert 2 == page["messages"]
+    return {(file, line, function.rpartition(".")[2]) for file, line, function in places}
 
 
 def test_each_bug_has_its_place_and_one_row_across_two_builds(tmp_path):
@@ -141,6 +149,5 @@ def test_each_bug_has_its_place_and_one_row_across_two_builds(tmp_path):
 
         for service in SOURCES:
             assert planted_in(folder, service) == found_in(client, service)
-            assert BUGS == len(
-                commands.objects(commands.run(host, "-o", "ndjson", "errors", f"@service={service}").stdout)
-            )
+            rows = commands.objects(commands.run(host, "-o", "ndjson", "errors", f"@service={service}").stdout)
+            assert [2] * BUGS == [row["messages"] for row in rows]

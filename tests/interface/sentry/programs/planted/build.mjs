@@ -16,8 +16,8 @@ const errorHandler = (error) => {
 };
 const settings = (project) => ({ url, authToken, org: "threefold", project, telemetry: false, errorHandler });
 
-// Only the storefront has the SDK in its bundle. The others load it from dist/sdk, because minifying and mapping it
-// would take most of their time.
+// Only the storefront has its libraries in its bundle. The others load Vue from node_modules and the SDK from dist/sdk,
+// because minifying and mapping these would take most of their time.
 function bundleSdk(name, options) {
   if (existsSync(options.outfile)) return undefined;
   const contents = `export { captureException, flush, init } from "${name}";`;
@@ -41,7 +41,7 @@ const report = await promisify(webpack)({
   devtool: "hidden-source-map",
   entry: "./kiosk.js",
   output: { path: `${process.cwd()}/dist/kiosk`, filename: "kiosk.[contenthash].js", clean: true },
-  externals: { "@sentry/vue": "Sentry" },
+  externals: { "@sentry/vue": "Sentry", vue: "Vue" },
   module: { rules: [{ test: /\.vue$/, loader: "vue-loader" }] },
   plugins: [new VueLoaderPlugin(), sentryWebpackPlugin(settings("kiosk"))],
 });
