@@ -77,6 +77,7 @@ class AlertService:
         """Take part in the election until cancelled, and evaluate the rules for as long as this node is elected."""
         election = Election(self._address, self._discovery)
         term: asyncio.Task[None] | None = None  # the evaluation; None while this node is not elected
+        is_handing_over = False  # The term is cancelled, and stores what it has sent.
         background = [asyncio.create_task(self._send_heartbeats()), asyncio.create_task(self._discovery.keep_probing())]
         try:
             while True:
@@ -90,15 +91,17 @@ class AlertService:
                     term = asyncio.create_task(self._evaluate(election.predecessor_epoch_ms, election.side))
                 elif term and not is_elected:
                     log.info("another node evaluates the alert rules", node=self._address)
+                    is_handing_over = True
                     term.cancel()
                     await asyncio.wait([term])
-                    term = None
+                    term, is_handing_over = None, False
                 # The node that is about to take over checks more often, to keep the gap between two evaluators short.
                 awaits_handover = election.is_next and not term
                 await asyncio.sleep(RETRY_S if awaits_handover else ELECTION_S)
         finally:
             tasks = [*background, term] if term else background
-            for task in tasks:
+            # A second cancellation would interrupt a handover, and the next evaluator would repeat notifications.
+            for task in background if is_handing_over else tasks:
                 task.cancel()
             await asyncio.wait(tasks)
 

@@ -131,10 +131,12 @@ def test_a_rolling_upgrade_repeats_nothing_loses_nothing_and_ends_nothing_falsel
         senders.post(*({"msg": "blip", "host": "job"} for _ in range(5)))
 
         upgrade(2)
-        upgrade(1)  # the evaluator, which hands over to an upgraded host and then takes over again
+        upgrade(1)  # the evaluator, which hands over to another host and then takes over again
         for name in AWAY:
             receivers[name].status = 200
         senders.alive.add("returning")
+        # The previous release repeats a notification if it is stopped while it hands the evaluation over.
+        site.running[1].wait_for("this node evaluates")
         upgrade(3)
         senders.post({"msg": TRACE.format("pay")}, {"msg": TRACE.format("refund")})
         assert not has_told("hook", ("muted", "job"))

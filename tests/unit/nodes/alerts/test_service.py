@@ -30,6 +30,7 @@ from common.protocol.requests_and_replies import (
 )
 from common.query.protocol.tables import Tabulate
 from nodes.alerts import delivery_backlog, delivery_ledger, delivery_queue, store
+from nodes.alerts.evaluator import RuleEvaluator
 from nodes.alerts.evaluator_election import START_S
 from nodes.alerts.rule_runtime_state import ActiveRule
 from nodes.alerts.service import POLICY, AlertService
@@ -845,3 +846,27 @@ async def test_a_read_that_stays_pending_at_one_node_goes_to_the_next():
     client = LogClient(Discovery(Network(), ["registry"]), POLICY, None, shuffled=list)
 
     assert "healthy" == (await client.ask(Read(after="", limit=1), Page)).node
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_evaluator_that_is_stopped_during_a_handover_still_stores_what_it_has_sent(monkeypatch):
+    """In a rolling upgrade, the next host stops just when the preferred one has returned."""
+    close, is_closing, have_finished = RuleEvaluator.close, asyncio.Event(), []
+
+    async def close_slowly(evaluator, *, saves):
+        is_closing.set()
+        await sleep(0.5)  # as if a request to a destination were under way
+        await close(evaluator, saves=saves)
+        have_finished.append(saves)
+
+    async with AlertWorld() as world:
+        await world.stop("a")
+        await sleep(10)
+        (evaluator,) = world.evaluators()
+        monkeypatch.setattr(RuleEvaluator, "close", close_slowly)
+        world.start("a")
+        await is_closing.wait()
+        await world.stop(evaluator)
+
+        assert [True] == have_finished
