@@ -11,7 +11,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: real-time-suites idle-checks static lint types
+.PHONY: idle-checks newest-python static lint types
 .PHONY: javascript simulate audit sbom torture slowness soak fuzz measure bench growth image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
@@ -39,7 +39,7 @@ $(TESTABLE): $(CHECKABLE) .ci/requirements-test.txt
 demo: $(INSTALLED)
 	$(BIN)/python -m scripts.demo
 
-# Tests run in several processes, because some wait while others compute. A machine with up to two cores gets only
+# The quick tests run in several processes, because some wait while others compute. Up to two cores get only
 # three, because each process imports the whole product, and its clusters use CPU time even while they wait for a core.
 PROCESSES ?= $(if $(filter 1 2,$(shell getconf _NPROCESSORS_ONLN)),3,4)
 PYTEST = $(BIN)/python -m pytest --quiet
@@ -62,14 +62,12 @@ test-all:
 
 # What `make test` leaves out.
 test-rest: $(TESTABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) --keep-going real-time-suites idle-checks
+	@$(MAKE) --no-print-directory suite-rest; status=$$?; \
+		$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-alone idle-checks && exit $$status
 
-real-time-suites: $(TESTABLE)
-	@status=0; for suite in suite-rest suite-alone; do $(MAKE) --no-print-directory $$suite || status=1; done; exit $$status
-
-# These do not depend on wall-clock time, so they use the CPU time that is left while real clusters start and wait.
+# These do not depend on wall-clock time, so they use the core that `suite-alone` leaves while its clusters wait.
 idle-checks: $(TESTABLE)
-	@nice -n 19 $(MAKE) --no-print-directory --keep-going suite-simulated types javascript audit
+	@nice -n 19 $(MAKE) --no-print-directory --keep-going suite-simulated types javascript audit $(MORE_IDLE_CHECKS)
 
 suite-quick: $(CHECKABLE)
 	@$(MAKE) $(SIDE_BY_SIDE) --keep-going $(addprefix quick-share-,$(shell seq $(PROCESSES)))
@@ -77,12 +75,12 @@ suite-quick: $(CHECKABLE)
 quick-share-%:
 	$(QUICK) --share=$*/$(PROCESSES) $(QUICK_OPTIONS)
 
+# Real clusters wait so much that three processes leave a seventh of two cores idle.
 suite-rest: $(TESTABLE)
-	$(PYTEST) tests --ignore tests/simulation -m 'slow and not alone' --numprocesses $(PROCESSES) --durations 30
+	$(PYTEST) tests --ignore tests/simulation -m 'slow and not alone' --numprocesses 4 --durations 30
 
-# The timeout allows for a test that gets almost no CPU time until `suite-rest` has ended.
 suite-simulated: $(CHECKABLE)
-	$(PYTEST) tests/simulation -m 'slow and not alone' --numprocesses 2 --timeout 3600
+	$(PYTEST) tests/simulation -m 'slow and not alone' --numprocesses 2 --timeout 1500
 
 suite-alone: $(TESTABLE)
 	$(PYTEST) tests -m 'slow and alone'
@@ -106,6 +104,10 @@ lint: $(CHECKABLE)
 # The first run takes most of a minute, for which `make test` has no room.
 types: $(CHECKABLE)
 	@$(BIN)/mypy $(call tracked,$(SOURCES))
+
+# Collects the tests on the newest Python; needs micromamba, so only CI adds it to the other checks.
+newest-python: $(INSTALLED)
+	.ci/newest-python
 
 # The format and the lint of the page's JavaScript; needs npm. `.ci/javascript/check --write` formats it.
 javascript:
