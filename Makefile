@@ -39,12 +39,13 @@ $(TESTABLE): $(CHECKABLE) .ci/requirements-test.txt
 demo: $(INSTALLED)
 	$(BIN)/python -m scripts.demo
 
-# The quick tests run in several processes, because some wait while others compute. Up to two cores get only
+# The quick tests run in several processes, because some wait while others compute. One or two cores get only
 # three, because each process imports the whole product, and its clusters use CPU time even while they wait for a core.
 PROCESSES ?= $(if $(filter 1 2,$(shell getconf _NPROCESSORS_ONLN)),3,4)
 PYTEST = $(BIN)/python -m pytest --quiet
 # By default pytest ends by deleting the temporary folders of earlier runs, which takes minutes after the long suite.
-QUICK = $(PYTEST) -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
+KEEP_EARLIER := -o tmp_path_retention_count=100
+QUICK = $(PYTEST) $(KEEP_EARLIER) -o tmp_path_retention_policy=failed
 # Without a number, --jobs starts all targets at once.
 SIDE_BY_SIDE := --no-print-directory --jobs
 
@@ -80,10 +81,10 @@ suite-rest: $(TESTABLE)
 	$(PYTEST) tests --ignore tests/simulation -m 'slow and not alone' --numprocesses 4 --durations 30
 
 suite-simulated: $(CHECKABLE)
-	$(PYTEST) tests/simulation -m 'slow and not alone' --numprocesses 2 --timeout 1500
+	$(PYTEST) $(KEEP_EARLIER) tests/simulation -m 'slow and not alone' --numprocesses 2 --timeout 1500
 
 suite-alone: $(TESTABLE)
-	$(PYTEST) tests -m 'slow and alone'
+	$(PYTEST) $(KEEP_EARLIER) tests -m 'slow and alone'
 
 # Branch coverage, with the threshold in pyproject.toml. CI leaves it out, because tracing doubles the time of the tests.
 coverage: $(TESTABLE)
