@@ -56,7 +56,7 @@ test: lint suite-quick
 check: static
 	@$(MAKE) --no-print-directory suite-quick QUICK_OPTIONS='--deselect tests/cluster'
 
-# Everything, as in CI.
+# Everything. CI adds `newest-python`.
 test-all:
 	$(MAKE) test
 	$(MAKE) test-rest
@@ -66,7 +66,7 @@ test-rest: $(TESTABLE)
 	@$(MAKE) --no-print-directory suite-rest; status=$$?; \
 		$(MAKE) $(SIDE_BY_SIDE) --keep-going suite-alone idle-checks && exit $$status
 
-# These do not depend on wall-clock time, so they use the core that `suite-alone` leaves while its clusters wait.
+# These may run slowly, so they use the core that `suite-alone` leaves while its clusters wait.
 idle-checks: $(TESTABLE)
 	@nice -n 19 $(MAKE) --no-print-directory --keep-going suite-simulated types javascript audit $(MORE_IDLE_CHECKS)
 
