@@ -30,7 +30,8 @@ def test_the_archive_is_made_once_and_old_archives_are_removed(runtime, tmp_path
     first, second = run(), run()
     archive = java_and_jar_lookup.find(environ).archive
 
-    assert first.startswith("preparing Java for Hazelcast, once: about 5 s\n")
+    notices = [line for line in first[: first.index("ready")].splitlines() if not line.startswith("still preparing")]
+    assert ["preparing Java for Hazelcast, once: about 5 s"] == notices
     assert first.endswith(second)
     assert second.startswith(f"ready: Java {runtime.version} in {runtime.home}")
     assert archive.stat().st_size > 10_000_000

@@ -2,10 +2,9 @@
 
 import pytest
 import urllib3
-from playwright.sync_api import expect
 
 from tests.support.clusters import quiet, restore, wait_for_all_nodes
-from tests.support.page import CHROMIUM, LAYOUT_CHECKS, get, url
+from tests.support.page import CHROMIUM, LAYOUT_CHECKS, expect, get, url
 from tests.support.stock_client import stock_map, wait_for_members
 from tests.support.waiting import eventually
 
