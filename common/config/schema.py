@@ -68,7 +68,7 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = "127.0.0.1:5000"
     server: Annotated[
         Literal["built-in", "waitress"],
-        Meta(description="the HTTP server; waitress has no HTTPS and no WebSockets; if unset, `cluster up` uses it"),
+        Meta(description="the HTTP server; waitress has no HTTPS and no WebSockets; `cluster up` prefers waitress"),
     ] = "built-in"
     tls_cert: Annotated[
         Location, Meta(description="PEM certificate, then its chain: turns on HTTPS; relative to config.toml's folder")

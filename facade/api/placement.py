@@ -1,6 +1,6 @@
 """Handles `GET /v1/placement`, which tells the cluster view where the newest messages are.
 
-It is apart from `/v1/cluster` because it has texts, which need a token that may read their topics.
+It is separate from `/v1/cluster` because it returns message texts, which need a token that may read their topics.
 """
 
 from typing import Annotated

@@ -77,7 +77,7 @@ class AlertService:
         """Take part in the election until cancelled, and evaluate the rules for as long as this node is elected."""
         election = Election(self._address, self._discovery)
         term: asyncio.Task[None] | None = None  # the evaluation; None while this node is not elected
-        is_handing_over = False  # The term is cancelled, and stores what it has sent.
+        is_handing_over = False  # True while a cancelled term is still saving its deliveries.
         background = [asyncio.create_task(self._send_heartbeats()), asyncio.create_task(self._discovery.keep_probing())]
         try:
             while True:

@@ -11,7 +11,7 @@ from common.errors import FatalError
 from nodes.hazelcast import java_and_jar_lookup, member_process
 from scripts.launcher.free_ports import free_addresses
 
-# Making the archive takes 5 s, and minutes beside much other work. It saves each member about a second.
+# Making the archive takes 5 s, and minutes beside much other work.
 BEFORE_START_S = 30.0  # the time limit if somebody waits for a start
 AHEAD_OF_TIME_S = 300.0  # the time limit during an installation
 REPORT_S = 10.0  # the interval between progress lines
@@ -46,7 +46,7 @@ def prepare(progress: Callable[[str], object], *, limit_s: float = BEFORE_START_
 async def _archive_in_time(
     runtime: java_and_jar_lookup.JavaRuntime, progress: Callable[[str], object], limit_s: float
 ) -> None:
-    """Build the archive, and report regularly that this goes on. Raises FatalError after `limit_s`."""
+    """Build the archive, and print a progress line every REPORT_S. Raises FatalError after `limit_s`."""
     building = asyncio.create_task(asyncio.wait_for(_archive(runtime), limit_s))
     await asyncio.wait([building], timeout=REPORT_S)
     while not building.done():

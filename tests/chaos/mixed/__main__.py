@@ -80,7 +80,7 @@ NEEDED_FOLDERS = {  # An activity is left out for a checkout without its folder.
     "notes": "facade/error_tracking/notes",
     "marks": "facade/error_tracking/notes",  # Limited marks came in the same release.
 }
-# Faults may spoil all of the few steps of these activities. The load then goes on until each is in the tally.
+# These activities run rarely, so faults may fail every attempt. The load then continues until each has succeeded once.
 RARE_SUCCESSES = {
     "bulk-erasures": "bulk erasures",
     "long-entries": "long entries",
