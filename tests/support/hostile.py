@@ -58,7 +58,7 @@ def garbage(node, _held):
 
 
 def half_handshakes(node, held):
-    """Begin 300 handshakes and send nothing more; the node closes each after two seconds."""
+    """Begin 300 handshakes and send nothing more; the node closes each after ten seconds."""
     for _ in range(300):
         held.enter_context(node.connected()).sendall(GREETING[:20])
 

@@ -52,7 +52,7 @@ def test_a_server_limits_what_a_peer_may_send_and_has_room_for_all_replies(serve
     assert REQUEST_BYTES == server[zmq.MAXMSGSIZE]
     assert 10 == server[zmq.RCVHWM]
     assert server[zmq.SNDHWM] > 20
-    assert 0 < server[zmq.HANDSHAKE_IVL] <= 2_000
+    assert 0 < server[zmq.HANDSHAKE_IVL] <= 10_000
     assert server[zmq.ZAP_DOMAIN]
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import psutil
@@ -86,6 +87,20 @@ async def test_calls_in_turn_reuse_one_req_socket(kind):
             await rig.answer([[frame.bytes for frame in frames]])
             await reply
     assert ["REQ"] == [socket_type for _, socket_type in seen]
+
+
+@pytest.mark.slow
+async def test_a_new_socket_waits_for_a_server_that_is_slow_with_its_handshake():
+    """Otherwise the pool of a busy host cannot grow, and requests time out while they wait for a socket."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, contextlib.closing(PooledTransport()) as transport:
+        with pytest.raises(UnreachableError):
+            await transport.call(f"127.0.0.1:{listener.getsockname()[1]}", Ping(), timeout_s=NEVER_S)
+        with listener.accept()[0] as connection:
+            connection.settimeout(2)
+            assert connection.recv(1_000)  # the client's greeting
+
+            with pytest.raises(TimeoutError):  # A closed connection would return at once.
+                connection.recv(1_000)
 
 
 @pytest.mark.parametrize(("kind", "size"), [(PooledTransport, LANE_SOCKETS), (SingleTransport, POOL_SOCKETS)])

@@ -187,7 +187,7 @@ def test_a_thousand_connections_with_wrong_keys_are_refused(encrypted):
                 socket.send_multipart([b"", codec.encode(Ping())], zmq.NOBLOCK)
         transport = stack.enter_context(single(Keyring(encrypted.folder, CLIENT)))
 
-        refused = encrypted.server.refused  # some handshakes take over 2 s when all begin at once
+        refused = encrypted.server.refused  # some handshakes may time out, because all begin at once
         assert eventually(lambda: refused["unknown key"] + refused["no handshake"] >= wrong, timeout_s=60.0)
         assert eventually(lambda: encrypted.answers(transport))
         assert [] == [socket for socket in sockets if socket.poll(0)]
