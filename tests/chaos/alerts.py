@@ -73,13 +73,12 @@ class Site:
 
     def start(self, *numbers, checkout=ROOT):
         """Start hosts, and wait until all three are in sync."""
-        python_m = templates.python_m() if checkout == ROOT else [sys.executable, "-m"]
         for number in numbers:
             within = self.network.within(self.ips[number]) if self.network else ()
             serve = ("serve", "--host", self.facades[number], "--peers", ",".join(self.facades.values()))
             self._starts += 1
             self.running[number] = Foreground(
-                [*within, *python_m, "scripts.cli", *serve, *self.data(number)],
+                [*within, *templates.python_m_in(checkout), "scripts.cli", *serve, *self.data(number)],
                 self.folder / f"{self._starts}-host{number}.log",
                 cwd=checkout,
                 env=os.environ | {"THREEFOLD_CONFIG": str(self.config), "THREEFOLD_INSECURE": "true"},

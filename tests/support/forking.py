@@ -82,6 +82,10 @@ class Templates:
                 self._start_program_template(python)
         return [sys.executable, "-IS", str(Path(__file__).with_name("stand_in.py")), self._address_of(python)]
 
+    def python_m_in(self, checkout):
+        """Like `python_m`, for a program that starts in the folder of this or an earlier release."""
+        return self.python_m() if checkout == background_processes.ROOT else [sys.executable, "-m"]
+
     def fork_of(self, pid):
         """The id of the process that does the work of a process: its fork if it is a stand-in, or else its own."""
         for folder in self._sockets.values():

@@ -3,7 +3,6 @@
 import itertools
 import os
 import secrets
-import sys
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -78,8 +77,7 @@ def test_the_previous_release_applies_the_maps_of_this_one(site, tmp_path):  # n
 
     def serve(number, checkout):
         options = ("--host", site.address(number), *site.data(number), "--peers", ",".join(addresses))
-        python_m = templates.python_m() if checkout == ROOT else [sys.executable, "-m"]
-        command = [*python_m, "scripts.cli", "serve", *options]
+        command = [*templates.python_m_in(checkout), "scripts.cli", "serve", *options]
         environ = os.environ | {"THREEFOLD_CONFIG": str(site.config), "THREEFOLD_INSECURE": "true"}
         site.started.append(Foreground(command, tmp_path / f"{len(site.started)}.log", cwd=checkout, env=environ))
         return site.started[-1]

@@ -10,7 +10,6 @@ from sqlite3 import connect
 import urllib3
 
 from scripts.client import Client
-from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
 from tests.support.commands import threefold
 from tests.support.forking import templates
@@ -42,8 +41,7 @@ class Host:
 
     def start(self, checkout, label):
         options = "--host", self.address, "--data", self.data, "--secrets", self.folder / "secrets"
-        python_m = templates.python_m() if checkout == ROOT else [sys.executable, "-m"]
-        command = [*python_m, "scripts.cli", "serve", *options]
+        command = [*templates.python_m_in(checkout), "scripts.cli", "serve", *options]
         self.running = Foreground(command, self.folder / f"{label}.log", cwd=checkout, env=os.environ | self._environ)
         self.running.wait_for("ready")
         wait_until_in_sync(self.address, token=self._token)
