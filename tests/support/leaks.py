@@ -88,7 +88,22 @@ LEAKS = [
     "STATEMENT:  ALTER USER shop WITH PASSWORD '«it''s me»';",
     "CREATE USER 'shop'@'%' IDENTIFIED BY '«hunter2»'",
     '[0 127.0.0.1:5000] "AUTH" "default" "«hunter2»"',
+    "mysql -h mysql -p«letmein» && sh -c mysql -p«letmein» && docker exec -i mysql /bin/mysql -uroot -p«letmein»",
+    "sshpass -v -p«hunter2» scp -p a.txt host:",
+    "echo '«hunter2»' | sudo -S id; echo «hunter3» | docker login -u ci --password-stdin",
+    "htpasswd -bc users.db ada «hunter2» && htpasswd -nb ada «hunter3» && rabbitmqctl add_user shop «hunter4»",
+    "zip -r -P «hunter2» a.zip docs; 7z a a.7z -p«hunter3» docs; sqlplus -S scott/«tiger4»@orcl",
+    f"vault login «s.{RANDOM}»",
+    "ConvertTo-SecureString '«hunter2»' -AsPlainText",
+    "SET PASSWORD FOR 'shop'@'%' = '«hunter2»'",
+    "requests.get(url, auth=('ada', '«hunter2»'))",
     # Sentences
+    "the password of user ada was changed to «hunter2»",
+    "CONFIG SET requirepass «hunter2»",
+    "signing in with credentials ada:«hunter2»",
+    "the verification code for ada is «481516»",
+    "sent AUTH PLAIN «AGFkYQBodW50ZXIy»",
+    f"using API key «{'5d67' * 8}» and a reset token for ada: «{RANDOM}»",
     "login as ada with password «hunter2» failed",
     "A temporary password is generated for root@localhost: «kq3;Zp!u7w»",
     f"rejected token «{RANDOM}» of ada",
@@ -172,6 +187,41 @@ HARMLESS = [
     f"certificate-authority-data: {b64encode(f'-----BEGIN CERTIFICATE----- {RANDOM}'.encode()).decode()}",
     "installed sk-learn task-1234567890123456789012345678901234 npm_config_cache=/tmp",
 ]
+
+# These speak of secrets, and have an ordinary value where a secret might stand.
+ORDINARY = [
+    # Working directories and switches
+    "sudo[7]: bob : TTY=pts/1 ; PWD=/vol2/dump2025 ; USER=root ; COMMAND=/bin/rm -r /vol2/dump2025/tmp",
+    f"sudo[7]: bob : PWD=/k3s/{'5d67' * 10} ; USER=root ; COMMAND=/usr/sbin/adduser --disabled-password runner01",
+    "pg_restore --no-password billing_2025; ansible-playbook --ask-vault-pass deploy; wp reset-password user01",
+    # Options of other programs
+    "docker run --name mongo -p 27018 mongo:6; docker run -d mongo -p 127.0.0.1:27018:27017",
+    "find /var/lib/mysql -mtime 7 -print; journalctl -u mariadb -perr; sshpass -e ssh -p 2200 host",
+    "docker run curlimages/curl -u 1000:1000",
+    # The names of secrets, files and variables
+    'secret "ec2-keys" not found; secret "wildcard2025" not found; cookie "_oauth2_proxy" not present',
+    'secret "runner-5d675d675d675d67" not found; credentials "8e557245-73e2-4286-969a-ff57fe326336" not found',
+    'msg=synced secret=k8s-system/grafana-5f7b8c9d4k auth=oauth2-proxy credentials="ec2-instance-profile"',
+    "ssh-add --private-key id_ed25519 --from-file=password=pw.txt -password env:STORE registry-password: CI_PASSWORD",
+    "mysql -p$DB_PASS2; login --password %PASSWORD% --token=$token1; Authorization: Bearer YOUR_TOKEN",
+    # Loggers, paths, images and packages
+    "WARNING:shop.token:8e557245-73e2-4286-969a-ff57fe326336 renewed",
+    f"INFO auth: job-7c1d9e2f signed in; INFO auth: {'5d67' * 8} signed out",
+    "/etc/passwd:ada:x:1000; pulled acme/self-service-password:latest; docker run -v $PWD:/go1 node",
+    'resolved "generate-password": "^1.7.0", django-password==1.2.3 and java-jwt:4.4.0-rc1',
+    # Counters and settings
+    '{"msg":"suite ended","pass":2310,"results":{"pass":98.5},"fail":1}',
+    '{"msg":"sign-ins","wrong_password":4021,"update_password":"always","amr":["pwd","mfa"]}',
+    "msg=totals pass=2310 failed_password=4021",
+    # Prompts, progress and test results
+    'read -p "Password: " reply; sudo -p "password:" -u root id',
+    'setup failed for volume "db-password" : couldn\'t read it; volume "api-key" : secret "api-key" not found',
+    "aws_ssm_parameter.db_password: Creating...",
+    "+ master_password = (known after apply)",
+    "[ERROR] LoginTest.testPassword:1042 failed",
+    "failed to reset password for ada: HTTP403",
+]
+HARMLESS += ORDINARY
 
 
 def sent(leak):

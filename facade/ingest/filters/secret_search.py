@@ -74,12 +74,16 @@ _ANCHOR = lazy_regex(
 
 
 class Edit(NamedTuple):
-    """Replaces the characters from `start` to before `end`. `origin` is the start of their name or their match."""
+    """Replaces the characters from `start` to before `end`. `origin` is the start of their name or their match.
+
+    `is_guess` says that only their position suggests a secret, so the same characters elsewhere in the record stay.
+    """
 
     start: int
     end: int
     origin: int
     replacement: str = MASK
+    is_guess: bool = False
 
 
 class AlwaysMasked(str):
@@ -208,8 +212,8 @@ class Masks:
         named, matched = self._find_secrets(text, path)
         outside_json = [edit for edit in named if not json_scan.has_string_at(edit.origin + 1)]
         matched = [edit for edit in matched if not json_scan.has_value_at(edit.origin)]
-        found += (text[edit.start : edit.end] for edit in outside_json)
-        found += (AlwaysMasked(text[edit.start : edit.end]) for edit in matched)
+        found += (text[edit.start : edit.end] for edit in outside_json if not edit.is_guess)
+        found += (AlwaysMasked(text[edit.start : edit.end]) for edit in matched if not edit.is_guess)
         edits = json_scan.edits + outside_json + matched
         for name_start, start, end in self.strict_names.values_in(text):
             if not json_scan.has_string_at(name_start + 1):

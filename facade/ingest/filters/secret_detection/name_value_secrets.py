@@ -6,16 +6,26 @@ value looks like one. Each result is an `Edit`: the range to mask, and the posit
 
 An unquoted value is one word. After a colon, that word may instead start a sentence, as in `cannot reset password: user
 not found`, and in a stack trace it may be source code. Neither is masked.
+
+Where no sign assigns the value, as in `secret "db" not found` or `--password x`, it is only *guessed* from the word
+before it. A guess needs more evidence from the value itself, and its copies elsewhere in the record are not masked.
 """
 
 import re
+import string
 from collections.abc import Iterator
 
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.filters import find_secrets_by_name, harmless_secret_like_names
-from facade.ingest.filters.secret_detection.secret_names import NAME_CHARACTERS, SecretKind, kind_of
-from facade.ingest.filters.secret_detection.secret_values import EXAMINED_CHARACTERS, Span, looks_random, secret_spans
+from facade.ingest.filters.secret_detection.secret_names import NAME_CHARACTERS, PASSWORD_KINDS, SecretKind, kind_of
+from facade.ingest.filters.secret_detection.secret_values import (
+    EXAMINED_CHARACTERS,
+    Span,
+    looks_generated,
+    looks_random,
+    secret_spans,
+)
 from facade.ingest.filters.secret_search import Edit
 
 NAMES_PER_CHECKPOINT = 32
@@ -35,6 +45,7 @@ _LAST_STRING = lazy_regex(r"""(?P<name>[\w.-]++)["'],?\s*+(?:["']?value\W++)?\Z"
 _SCHEME = r"(?:(?i:bearer|basic|token)[ +]++)?"
 _NEXT_PARAMETER = r"(?:&amp;|[&,;])[\w.%\[\]-]{1,64}=|;[A-Z][a-z]++ [A-Z][a-z]++="
 _WORD = lazy_regex(rf"""{_SCHEME}(?>(?:(?!{_NEXT_PARAMETER}|\\[nrt"']|</)[^\s"'`])*)""")
+_CLOSING_QUOTE = lazy_regex(r"""["'][,;)]*+\s""")
 _TRAILING_PUNCTUATION = ",;)]}>\\"
 _HEADER_WITH_PARAMETERS = lazy_regex(
     r"""(?i:digest|oauth|aws4-[\w-]++|signature|token(?= \w++=["']\w)) """
@@ -59,8 +70,11 @@ _SCALAR_MEMBER = lazy_regex(
 )
 _LIST_START = lazy_regex(r"""\[(?=b?["'])|\[(?=[^\n\[\]]++\])|\{(?=[^\s{}:="']++\};)""")
 
-# An object, a list, a placeholder or an escape. In `password=[a1 user=b`, the bracket is only a part of the password.
-_STRUCTURE = lazy_regex(r"""\\|[{\[<](?![A-Za-z\d!#$%&*+?@^_~-]{4,}+(?:\Z|\s++(?![^\n\]}>]{0,64}+[\]}>])))""")
+# An escape, a remark such as `(sensitive value)`, an object, a list or a placeholder. In `password=[a1 user=b`, the
+# bracket is only a part of the password.
+_STRUCTURE = lazy_regex(
+    r"""\\|\([a-z]++ [a-z ]{1,40}+\)|[{\[<](?![A-Za-z\d!#$%&*+?@^_~-]{4,}+(?:\Z|\s++(?![^\n\]}>]{0,64}+[\]}>])))"""
+)
 _SOURCE_CODE = lazy_regex(
     r"""[A-Za-z_$][A-Za-z_.>:$-]{2,}+[(\[](?!.*[)\]]\w)(?:[A-Za-z_$)"']|\Z)  # a call or an index
     | (?:self|this|cls|settings|config|conf|request|req|os|process|env|args|options|form|data|user)
@@ -73,7 +87,7 @@ _INDENTED_LINE = lazy_regex(r"(?:\A|\n)(?: {4}|\t|\s*+>? *+\d++ ?[|:])[^\n]*\Z")
 _NOT_ONLY_LETTERS = lazy_regex(r"[^A-Za-z._'-]")
 _REST_OF_MESSAGE = lazy_regex(
     r"""[a-z_]++=[^=] | HTTP/ | E[A-Z_]++\Z         # a pair, a protocol, or a code such as ENOENT
-    | [^@]++@[\w-]++\.\w | \d++\.[\d.:]++\Z | \d++m?s\Z  # an address or a duration
+    | [^@]++@[\w-]++\.\w | \d++\.[\d.:]++\Z | [\d.]++m?s\Z  # an address or a duration
     | .*:\Z | [(\[]                                 # the next part of a chain of errors; a remark
     | (?:amd64|arm64|i386|ppc64el|riscv64|s390x)\Z  # Debian's package `passwd:amd64`
     """,
@@ -81,10 +95,15 @@ _REST_OF_MESSAGE = lazy_regex(
 )
 _ACTION_ON_SECRET = lazy_regex(
     r"(?i)\b(?:reset|resetting|change|changing|forgot|update|updating|verify|check|read|reading|get|fetch|load|parse"
-    r"|refresh|validate|decode|hash|revoke|revoked|delete|deleted|create|created|sync|syncing) (?:the |a |an |user )?\Z"
+    r"|refresh|validate|decode|hash|revoke|revoked|delete|deleted|deleting|create|created|sync|syncing|fetching"
+    r"|loading) (?:the |a |an |user )?\Z"
 )
 _WORD_OF_SENTENCE = lazy_regex(r"(?<![:=,] )(?<!\S)(?!(?:with|and|using|default|admin|root|new) )[A-Za-z][a-z]++ \Z")
-_END_OF_VALUE = lazy_regex(r"""[ \t]*+(?:\Z|[\r\n,;)\]}"']|\\n)| [\w-]++[:=]""")
+_END_OF_VALUE = lazy_regex(r"""[ \t]*+(?:\Z|[\r\n,;)\]}]|["'](?!\w)|\\n)| [\w-]++[:=]""")
+# The text before a name that ends a path, an image, a shell variable, a test, or a logger in Python's default format.
+_START_OF_LONGER_NAME = lazy_regex(r"(?:[/$]|Tests?\.|\b(?:DEBUG|INFO|WARNING|ERROR|CRITICAL):\w++\.)[\w.-]*+\Z")
+_USER = lazy_regex(r"(?i)(?<![a-z])user(?:name)?\b")
+_IN_LIST_OF_PAIRS = lazy_regex(r"(?:\[|\],)\s*+\Z")
 
 
 def secrets_in(text: str) -> Iterator[tuple[str, Edit]]:
@@ -93,9 +112,11 @@ def secrets_in(text: str) -> Iterator[tuple[str, Edit]]:
     It finds `password=x` and similar syntaxes, options such as `-storepass x`, and pairs such as `("password", "x")`.
     """
     yield from _secrets_after_names(_NAME_IN_TEXT, text)
-    yield from _secrets_after_names(_SINGLE_DASH_OPTION, text)
-
-    yield from _secrets_after_quoted_names(text)
+    # These two searches are slow, and most texts lack the characters that they need.
+    if "-" in text:
+        yield from _secrets_after_names(_SINGLE_DASH_OPTION, text)
+    if "'" in text or '"' in text:
+        yield from _secrets_after_quoted_names(text)
 
 
 def _secrets_after_quoted_names(text: str) -> Iterator[tuple[str, Edit]]:
@@ -110,9 +131,16 @@ def _secrets_after_quoted_names(text: str) -> Iterator[tuple[str, Edit]]:
         if not secret_kind:
             continue
         quoted = find_secrets_by_name.QUOTED.match(text, name_match.end())
-        if quoted:
+        if quoted and not _is_list_of_words(name_match, quoted["value"]):
             for edit in _edits_for_value(secret_kind, text, quoted.span("value"), name_match.start()):
                 yield name, edit
+
+
+def _is_list_of_words(name: re.Match[str], value: str) -> bool:
+    """True for a list such as `methods=["password", "otp"]`, unlike an option or a pair in a list of pairs."""
+    if not (name[0].startswith("[") and "--" not in name[0] and value.isalpha()):
+        return False
+    return not _IN_LIST_OF_PAIRS.search(name.string, max(name.start() - WORDS_CHARACTERS, 0), name.start())
 
 
 def name_before(text: str, position: int) -> str:
@@ -152,7 +180,8 @@ def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tup
         name_start = match.start()
         if text.endswith(('"', "'", "<"), 0, name_start):
             name_start -= 1
-        edits = list(_edits_for_value(secret_kind, text, (value_start, value_end), name_start))
+        candidates = _edits_for_value(secret_kind, text, (value_start, value_end), name_start)
+        edits = [edit for candidate in candidates if (edit := _weighed(candidate, match, secret_kind))]
         for edit in edits:
             yield name, edit
 
@@ -160,6 +189,38 @@ def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tup
         # if it was masked, or if it is so long that rescanning it would take quadratic time.
         if edits or value_end - value_start > EXAMINED_CHARACTERS:
             position = max(position, value_end)
+
+
+def _weighed(edit: Edit, name: re.Match[str], kind: SecretKind) -> Edit | None:
+    """Judge a value by how firmly the syntax ties it to its name. Return None if the evidence is too weak to mask it.
+
+    The edit is marked if it rests on a guess.
+    """
+    text = name.string
+    value = text[edit.start : edit.end]
+    syntax = name.groupdict()
+    sign = syntax.get("sign") or ""
+
+    # Only a space follows the name, as in `--password x` and `secret "x"`.
+    if not (sign or syntax.get("dump") or syntax.get("element") or syntax.get("form_part")):
+        is_option = name[0].startswith("-")
+        if is_option and kind is SecretKind.ABOUT_PASSWORD:  # A switch such as `--no-password` takes no value.
+            return None
+        if looks_generated(value):
+            return edit
+        # A sentence calls a secret, a key or a cookie by its name, whereas it quotes a password or a token itself.
+        has_name = kind in (SecretKind.TOKEN, SecretKind.COOKIES) and "token" not in name[0].lower()
+        return None if has_name and not is_option else edit._replace(is_guess=True)
+
+    is_secret = True
+    if sign.strip() == ":" and not syntax["quote"]:
+        # `auth:` is usually the part of a program that writes the line, and a request id in hexadecimal may follow it.
+        if name[0].lower().partition(":")[0] == "auth":
+            is_secret = looks_generated(value) and value != value.lower()
+        # This colon only separates the parts of something longer, as in `/etc/passwd:root` and `INFO:app.token:ok`.
+        elif sign == ":" and _START_OF_LONGER_NAME.search(text, max(name.start() - NAME_CHARACTERS, 0), name.start()):
+            is_secret = looks_generated(value)
+    return edit if is_secret else None
 
 
 def _secrets_in_object(parent: str, origin: int, text: str, position: int) -> Iterator[tuple[str, Edit]]:
@@ -222,7 +283,8 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
 
     sign = syntax.get("sign") or ""
     is_comparison = sign.strip() in ("==", "===", "!=", "!==")  # `password == x` assigns no value.
-    if is_comparison or (sign and find_secrets_by_name.has_no_value(name, text)):
+    ends_prompt = sign and not syntax["quote"] and _CLOSING_QUOTE.match(text, start)  # `read -p "Password: " reply`
+    if is_comparison or ends_prompt or (sign and find_secrets_by_name.has_no_value(name, text)):
         return start, start
 
     # Skip a wrapper such as `Some(` in `Some("x")`, or the bracket of a list, as in Go's `Authorization:[Bearer x]`.
@@ -255,7 +317,7 @@ def _unquoted_secret_span(name_match: re.Match[str], kind: SecretKind, start: in
     if len(word) > EXAMINED_CHARACTERS:
         return start, start + len(word.rstrip(_TRAILING_PUNCTUATION))
     value = word.rstrip(_TRAILING_PUNCTUATION)
-    if kind is not SecretKind.PASSWORD:
+    if kind not in PASSWORD_KINDS:
         value = value.rstrip(".")
     if not any(secret_spans(kind, value)):  # This is much faster than the tests below.
         return start, start
@@ -263,8 +325,7 @@ def _unquoted_secret_span(name_match: re.Match[str], kind: SecretKind, start: in
     # The word looks like a secret, but the text around it may show that it is not one.
     end = start + len(value)
     before = text[max(name_match.start() - BEFORE_CHARACTERS, 0) : name_match.start()]
-    counts_passed_tests = name_match[0].lower() == "pass=" and value.isdigit()  # as in `pass=1204 fail=3`
-    if counts_passed_tests or _is_source_code(name_match, word, before) or _is_prose(name_match, value, end, before):
+    if _is_source_code(name_match, word, before) or _is_prose(name_match, value, end, before):
         return start, start
     return start, end
 
@@ -300,8 +361,10 @@ def _is_prose(name: re.Match[str], value: str, end: int, before: str) -> bool:
         return True
 
     bare_name = name[0].partition(":")[0].lower().strip("\"'")
-    if bare_name == "pass":  # `pass: x` is usually a test's result, unless a user is named before it
-        return "user" not in before.lower()
+    if (
+        bare_name.rstrip(string.digits) == "pass"
+    ):  # `pass: x` is usually a test's result, unless a user is named before it
+        return not _USER.search(before)
 
     last_words_start = max(len(before) - WORDS_CHARACTERS, 0)
     if _ACTION_ON_SECRET.search(before, last_words_start):

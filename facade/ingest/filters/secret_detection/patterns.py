@@ -11,7 +11,13 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from common.text.lazy_regex import lazy_regex
-from facade.ingest.filters.secret_detection.secret_values import is_placeholder, looks_random
+from facade.ingest.filters.secret_detection.secret_names import VERBS
+from facade.ingest.filters.secret_detection.secret_values import (
+    is_placeholder,
+    looks_generated,
+    looks_like_password,
+    looks_random,
+)
 
 
 class SecretPattern(NamedTuple):
@@ -19,13 +25,15 @@ class SecretPattern(NamedTuple):
 
     Attributes:
         clue: an RE2 expression that matches every text with such a secret, even if the text has escapes.
-        expression: finds a candidate, and captures it in the group `value`.
+        expression: finds a candidate, and captures it in the group `value`. A match without that group only skips text.
         is_secret: decides whether that candidate is a secret.
+        is_guess: only the words before the candidate suggest a secret, so its copies in the record are not masked.
     """
 
     clue: str
     expression: re.Pattern[str]
     is_secret: Callable[[str], bool] = lambda value: not is_placeholder(value)
+    is_guess: bool = False
 
 
 def _pattern(clue: str, expression: str, is_secret: Callable[[str], bool] | None = None) -> SecretPattern:
@@ -54,22 +62,18 @@ def _is_encoded_private_key(encoded: str) -> bool:
     return b"PRIVATE KEY" in begin_line
 
 
-def _is_generated(value: str) -> bool:
+def _is_random_in_mixed_case(value: str) -> bool:
     """True for a random value in mixed case, unlike a hash or a UUID."""
     return looks_random(value) and value != value.lower() and value != value.upper()
 
 
-def _looks_like_password(value: str) -> bool:
-    """True for a value that has a letter and a digit, and is not a `name=value` pair, a path or an address."""
-    is_mixed = any(map(str.isdigit, value)) and any(map(str.isalpha, value))
-    return is_mixed and not is_placeholder(value) and not _NOT_A_PASSWORD.match(value)
+def _is_argument(value: str) -> bool:
+    """False for a placeholder, and for the numbers that Docker takes in `-p 8080:80` and `-p 127.0.0.1:53:53/udp`."""
+    value = value.rstrip(";)")  # The shell's punctuation may follow.
+    return not is_placeholder(value) and not _PORT_MAPPING.match(value)
 
 
-_NOT_A_PASSWORD = lazy_regex(
-    r"[\w.-]++=\w|[^@]++@[\w-]++\.\w|\d{4}-\d\d|\w*+[(\[]|.*:\Z|(?i:sha|md5|argon|pbkdf|scram|base64|utf)"
-    # A protocol or a duration follows a path such as `/reset-password`. But `123456s` may well be a password.
-    r"|HTTP/\d|\d{1,4}(?:\.\d++[mµ]?|[mµ])s\Z"
-)
+_PORT_MAPPING = lazy_regex(r"(?:[\d.-]++:){1,2}[\d-]++(?:/[a-z]++)?\Z")
 
 # In a clue, these stand for a character that may be escaped.
 _BLANK = r"(?:[ +]|%20)"
@@ -93,7 +97,7 @@ _URL_PATTERNS = (
     _pattern(
         r"(?:@|%40)(?:tcp|unix)(?:\(|%28)", r"""(?<![\w.-])[\w.-]{1,64}+:(?P<value>[^\s"']{1,128})@(?:tcp|unix)\("""
     ),  # Go's MySQL
-    _pattern(r"jdbc:oracle:", r"jdbc:oracle:\w++:\w++/(?P<value>[^\s@]{1,128}+)@"),
+    _pattern(r"jdbc:oracle:|sqlplus ", r"(?:jdbc:oracle:\w++:|sqlplus[ ](?:-\w++[ ])?)\w++/(?P<value>[^\s@]{1,128}+)@"),
     _pattern(  # Signed URLs. The parameters of S3 and Google have names of their own; see `secret_names`.
         r"(?:[?&;]|u0026|%26|%3[Ff])(?i:sig|signature|hmac)(?:=|%3[Dd]|\\)",
         r"(?:[?&]|&amp;)(?i:sig|signature|hmac)=(?P<value>[\w%+/=~-]{16,}+)",
@@ -101,7 +105,7 @@ _URL_PATTERNS = (
     _pattern(  # The code of an OAuth callback, an API key, or the key in a password reset link.
         r"(?:[?&;]|u0026|%26|%3[Ff])(?:code|key)(?:=|%3[Dd]|\\)[\w%./~-]{16}",
         r"(?:[?&]|&amp;)(?:code=|key=(?![\w%-]*+[./]))(?P<value>[\w%./~-]{16,}+)",
-        _is_generated,
+        _is_random_in_mixed_case,
     ),
     _pattern(  # The URL of an incoming webhook is its password.
         r"hooks\.slack\.com|discord(?:app)?\.com|webhook\.office\.com",
@@ -114,7 +118,14 @@ _URL_PATTERNS = (
 
 # A command is either a line for a shell, or a list such as ['mysql', '-u', 'root', '-px'].
 _GAP = r"""(?:["']?,[ ]?["']|[ ]++["']?)"""
+_OPERAND = r"(?![\d-])\S{1,256}+"  # neither an option nor its number
 _ARGUMENT = r"""(?P<value>(?<=['"])[^'"\\\n]{1,256}+(?=['"])|[^\s'"\\-][^\s'"\\]{0,255}+)"""
+
+
+# A server gives its name to its folders, user and container too. So the name is not a command if it is the value of an
+# option or the end of a folder, as in `--name mongo` and `/var/lib/mysql`, unless a client's user or host follows it.
+_SERVER_AS_VALUE = r"(?:[ ]-(?!c[ ]|-[ ])[\w-]++[ =]|(?<!bin)(?<!\.)/)(?:mysql|mariadb|mongo)(?=[ ])"
+_NOT_A_COMMAND = rf"{_SERVER_AS_VALUE}(?![ ]-(?:u(?!ser)|h|-user|-host))"
 
 
 def _cli_password(programs: str, option: str) -> SecretPattern:
@@ -125,60 +136,105 @@ def _cli_password(programs: str, option: str) -> SecretPattern:
     such string is searched by itself.
     """
     # Other arguments may precede the option, but not the start of the next command.
-    other_arguments = rf"""(?:(?!;[ ]|[ ](?:&&|\||(?:{programs})[ ]))[^\n]){{0,400}}?"""
+    other_arguments = rf"""(?>{_NOT_A_COMMAND}|(?!;[ ]|[ ](?:&&|\||(?:{programs})[ ]))[^\n]){{0,400}}?"""
     return _pattern(
         rf"(?:{programs})[ \"'\\+%].*-",  # a cheap first test: the program's name, and later a dash
-        rf"""["']?(?<![\w.-])(?:{programs})(?=[ "']){other_arguments}[ "']{option}{_ARGUMENT}""",
+        rf"""{_NOT_A_COMMAND} | ["']?(?<![\w.-])(?:{programs})(?=[ "']){other_arguments}[ "']{option}{_ARGUMENT}""",
+        _is_argument,
     )
 
 
 _COMMAND_PATTERNS = (
     _cli_password("mysql(?:dump|admin|import|check|sh)?|mariadb(?:-dump|-admin)?", r"""-p(?:['"](?![,\]]))?"""),
-    _cli_password(
-        r"sshpass|mongo(?:sh|dump|restore|export|import)?|(?:docker|podman|registry|az)\W+login", f"-p{_GAP}"
+    _cli_password("mongo(?:sh|dump|restore|export|import)?", f"-p{_GAP}"),
+    _cli_password(r"(?:docker|podman|buildah|skopeo|registry|az|oc|cf)\W+login|twine\W+upload", f"-p{_GAP}"),
+    # Any later `-p` belongs to the command that sshpass runs.
+    _pattern(r"sshpass\W.*p", rf"""["']?\bsshpass{_GAP}(?:-v{_GAP})?-p(?:{_GAP}|["'])?{_ARGUMENT}"""),
+    _pattern(
+        r"zip (?:-\w+ )*-P |7z[az]? [aetx] .*-p",
+        rf"""(?:(?<![\w./-])|(?<=bin/))
+        (?: (?:un)?zip[ ](?:-\w++[ ]){{0,4}}-P[ ] | 7z[az]?[ ][aetx][ ](?:[^\s;|&]++[ ]){{0,6}}?-p )["']?{_ARGUMENT}""",
     ),
     _cli_password("redis-cli|valkey-cli", f"-a{_GAP}"),
     _cli_password("sqlcmd|bcp|ipmitool|mosquitto_[ps]ub", f"-P{_GAP}"),
     _cli_password("ldap(?:search|add|modify|delete|whoami)", f"-w{_GAP}"),
-    _cli_password("curl", rf"(?:-u|--user|--proxy-user)(?:{_GAP}|=)?[\w.@+-]{{0,128}}+:"),
+    _cli_password("curl", rf"(?:-u|--user|--proxy-user)(?:{_GAP}|=)?(?!\d++:\d++(?!\S))[\w.@+-]{{0,128}}+:"),
     _cli_password("smbclient", rf"-U{_GAP}?[\w./@-]{{1,128}}+%"),
     _pattern(r"-pass(?:in|out|word)?\W+pass:", rf"""-pass(?:in|out|word)?{_GAP}pass:(?P<value>[^\s'"\\]{{1,256}}+)"""),
     _pattern(
         r"\| ?(?:sudo )?chpasswd",
         r"""echo[ ]["']?[\w.-]{1,64}+:(?P<value>[^\s'"]{1,256}+)["']?[ ]?\|[ ]?(?:sudo[ ])?chpasswd""",
     ),
+    _pattern(  # Other programs that read a password from a pipe
+        r"\| ?sudo -S|passwd --stdin|--password-stdin",
+        r"""echo[ ](?:-n[ ])?["']?(?P<value>[^\s'"|]{4,256}+)["']?[ ]?\|[ ]?
+        (?:sudo[ ]-S|[^|;&\n]{0,200}?(?:passwd[ ]--stdin|--password-stdin))""",
+    ),
+    _pattern(  # Commands that take a password at a fixed position
+        r"htpasswd -\w*b|rabbitmqctl (?:add_user|change_password) |vault login |ConvertTo-SecureString ",
+        rf"""(?: htpasswd[ ]-(?=\w*b)(?:\w*n\w*+|\w++[ ]{_OPERAND})[ ]{_OPERAND}  # With -n, there is no file.
+            | rabbitmqctl[ ](?:add_user|change_password)[ ]{_OPERAND}
+            | vault[ ]login(?=[ ][\w.-]{{20}})
+            | ConvertTo-SecureString(?:[ ]-String)?(?=[ ]["'])
+        )[ ]["']?{_ARGUMENT}""",
+    ),
     _pattern(  # SQL
-        r"(?i:identified (?:with \w+ )?by )",
-        r"""(?i:identified[ ](?:with[ ]\w++[ ])?by)[ ](?P<quote>['"])(?P<value>[^\n]{1,256}?)(?P=quote)(?!\w)""",
+        r"(?i:identified (?:with \w+ )?by |set password for )",
+        r"""(?i:identified[ ](?:with[ ]\w++[ ])?by[ ]|set[ ]password[ ]for[ ]\S{1,128}+[ ]=[ ](?:password\()?)
+        (?P<quote>['"])(?P<value>[^\n]{1,256}?)(?P=quote)(?!\w)""",
     ),
     _pattern(  # The stack traces of PHP before 8.2 show the arguments of a call.
         r"(?:(?:PDO|mysqli)-\S+__construct|mysqli?_connect)\(",
         r"(?:(?:PDO|mysqli)->__construct|mysqli?_connect)"
         r"\('[^']{0,256}+',[ ]'[^']{0,64}+',[ ]'(?P<value>[^']{1,256}+)'",
     ),
+    _pattern(  # Python's requests
+        r"(?:auth=|BasicAuth)\(\\*['\"]",
+        r"""(?:\bauth=|BasicAuth)\((?P<quote>['"])[^'"\n]{1,64}+(?P=quote),[ ]?['"](?P<value>[^'"\n]{1,256}+)['"]\)""",
+    ),
     _pattern(r'(?i:"auth\\*" )', r"""(?i:"auth")[ ](?:"[^"]{1,64}+"[ ])?"(?P<value>[^"]{1,256}+)"(?![ ]")"""),  # Redis
 )
 
+# The words between the name of a secret and its value, as in "password for user ada was changed to x".
+_OWNER = r"(?:[ ]is[ ]generated)?[ ](?:for|of)[ ](?:the[ ])?(?:user[ ])?[^\s:]+(?:[ ]user)?"
+_VERB = r"(?:[ ](?:is|was):?|(?:[ ]is|[ ]was|[ ]has[ ]been)?[ ](?:set|reset|changed)[ ]to:?)"
+_LINK = rf"(?:(?:{_OWNER})?{_VERB}|{_OWNER}(?::|[ ]to))[ ]"
+_WORD_WITH_DIGIT_OR_SYMBOL = r"\S*[\d!#$%&*@^]"
+# The end of an option, a path or a command, as in `--no-password`, `/account/password` and `reset-password`.
+_IN_LONGER_NAME = rf"(?:(?<!\w)--|/)[\w.-]{{0,64}}password|\b(?:{VERBS})-password"
+_ONE_TIME_CODE = "otp|(?:verification|2fa|mfa|otp|one-time)[ ]code"
+
 _SENTENCE_PATTERNS = (
     _pattern(  # "login with password hunter2"
-        r"(?i:password (?:is:? |was:? |(?:is |was )?(?:set|reset|changed) to:? )?[^\s\d]*\d)",
-        r"""(?i:\bpassword[ ](?:is:?[ ]|was:?[ ]|(?:is[ ]|was[ ])?(?:set|reset|changed)[ ]to:?[ ])?)
-        (?P<value>[^\s"'\\,;]{6,64}+)(?![^\s"'\\,;])""",
-        _looks_like_password,
+        rf"(?i:(?:password|requirepass)(?:{_VERB})? {_WORD_WITH_DIGIT_OR_SYMBOL})",
+        rf"""{_IN_LONGER_NAME}
+        | (?i:\b(?:password|requirepass)(?:{_VERB})?[ ])(?P<value>[^\s"'\\,;]{{6,64}}+)(?![^\s"'\\,;])""",
+        looks_like_password,
     ),
-    _pattern(  # "A temporary password is generated for root@localhost: x"
-        r"(?i:(?:temporary|generated|initial|new) (?:\w+ )?password (?:is generated )?for )",
-        r"""(?i:(?:temporary|generated|initial|new)[ ](?:\w++[ ])?password[ ](?:is[ ]generated[ ])?for[ ](?:user[ ])?)
-        \S{1,64}(?::|[ ]is:?)[ ](?P<value>[^\s"\\]{6,64}+)(?![^\r\n"\\])""",
-        lambda value: not value.isalpha() and not is_placeholder(value) and not _NOT_A_PASSWORD.match(value),
+    _pattern(  # "A temporary password is generated for root@localhost: x". Nothing may follow such a password.
+        rf"(?i:password{_LINK}{_WORD_WITH_DIGIT_OR_SYMBOL})",
+        rf"""{_IN_LONGER_NAME}
+        | \bto[ ]\w++[ ](?:the[ ])?password  # An error follows "failed to reset password for ada:".
+        | (?i:\bpassword{_LINK})["']?(?P<value>[^\s"'\\]{{6,64}}+)'?(?![^\r\n"\\])""",
+        looks_like_password,
     ),
     _pattern(  # "rejected API key x", `aws configure set aws_secret_access_key x`
-        r"(?i:(?:token|(?:api|access)[ _]key|secret) (?:is |was )?[\w+/=.~-]{20})",
-        r"(?i:(?:\btoken|(?:access|auth)_token|(?:api|access)[ _]key|secret)[ ](?:is[ ]|was[ ])?)"
-        r"""(?P<value>[\w+/=~-]{20,}+)(?![^\s,;)."'\\]|\.\w)""",
-        _is_generated,
+        rf"(?i:(?:token|(?:api|access|secret)[ _]key|secret)(?:{_LINK}| )[\w+/=.~-]{{20}})",
+        rf"(?i:(?:\btoken|(?:access|auth)_?token|(?:api|access|secret)[ _]key|secret)(?:{_LINK}|[ ]))"
+        r"""(?!0x)(?P<value>[\w+/=~-]{20,}+)(?![^\s,;)."'\\]|\.\w)""",
+        looks_generated,
+    ),
+    _pattern(  # "the OTP for ada is 481516"
+        rf"(?i:(?:{_ONE_TIME_CODE})(?:{_LINK}|: )\d{{4}})",
+        rf"(?i:\b(?:{_ONE_TIME_CODE})(?:{_LINK}|:[ ]))(?P<value>\d{{4,8}}+)(?![\w-]|[ .]\w)",
+    ),
+    _pattern(  # "using credentials ada:x"
+        r"(?i:(?:with|using) credentials:? [\w.@-]+:)",
+        r"""(?i:(?:with|using)[ ]credentials):?[ ][\w.@-]{1,64}+:(?P<value>[^\s"'\\,;:/]{6,64}+)(?![:/])""",
+        looks_like_password,
     ),
     _pattern(rf"(?i:bearer){_BLANK}", r"""\b(?i:bearer)[ ]["']?(?P<value>[\w+/=.~|-]{8,}+)""", looks_random),
+    _pattern(rf"AUTH{_BLANK}PLAIN{_BLANK}A", r"\bAUTH[ ]PLAIN[ ](?P<value>A[A-Za-z\d+/]{11,}+)"),  # SMTP
     _pattern(rf"Basic{_BLANK}", r"""\bBasic[ ]["']?(?P<value>[A-Za-z\d+/]{8,1024}+={0,2})(?![\w+/])""", _is_basic_auth),
 )
 
@@ -222,4 +278,5 @@ _PRIVATE_KEY = _pattern(
 # Kubernetes encodes a whole key in Base64 again. All such texts begin alike, including those of certificates.
 _ENCODED_KEY = _pattern("LS0tLS1CRUdJTi", r"(?P<value>LS0tLS1CRUdJTi[A-Za-z\d+/]{42,}+)", _is_encoded_private_key)
 
-PATTERNS = (*_URL_PATTERNS, *_COMMAND_PATTERNS, *_SENTENCE_PATTERNS, *_TOKEN_PATTERNS, _PRIVATE_KEY, _ENCODED_KEY)
+_GUESSES = tuple(pattern._replace(is_guess=True) for pattern in (*_COMMAND_PATTERNS, *_SENTENCE_PATTERNS))
+PATTERNS = (*_URL_PATTERNS, *_GUESSES, *_TOKEN_PATTERNS, _PRIVATE_KEY, _ENCODED_KEY)

@@ -19,7 +19,7 @@ from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint
 from facade.ingest.filters.find_secrets_by_name import Names
 from facade.ingest.filters.secret_detection import name_value_secrets, payment_cards, secret_names
 from facade.ingest.filters.secret_detection.patterns import PATTERNS
-from facade.ingest.filters.secret_detection.secret_values import secret_spans
+from facade.ingest.filters.secret_detection.secret_values import looks_generated, secret_spans
 from facade.ingest.filters.secret_search import MASK, Edit, Masks, edited
 
 RE2_BYTES = 16 << 20  # With much less memory, RE2 cannot use its DFA for the clues, and is many times slower.
@@ -170,9 +170,11 @@ def _matches(index: int, text: str) -> Iterator[Edit]:
     """
     pattern = PATTERNS[index]
     for count, match in enumerate(pattern.expression.finditer(text), 1):
-        if pattern.is_secret(match["value"]):
+        value = match["value"]
+        if value and pattern.is_secret(value):
             start, end = match.span("value")
-            yield Edit(start, end, origin=match.start())  # The match includes context, such as `Bearer `.
+            is_guess = pattern.is_guess and not looks_generated(value)
+            yield Edit(start, end, match.start(), is_guess=is_guess)  # The match includes context, such as `Bearer `.
         if count % SLICE_ITEMS == 0:
             checkpoint()  # Let other requests run during a long text.
 

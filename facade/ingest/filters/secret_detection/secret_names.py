@@ -22,6 +22,9 @@ class SecretKind(enum.Enum):
     """The kinds of names. They differ in how much a value must look like a secret before it is masked."""
 
     PASSWORD = enum.auto()  # The name leaves no doubt, so even an ordinary word is masked.
+    PASS = enum.auto()  # As a password, but a number counts the tests that have passed.
+    PWD = enum.auto()  # As a password, but a path is the working directory.
+    ABOUT_PASSWORD = enum.auto()  # A switch or a counter, such as `no_password`. Words and numbers are its settings.
     TOKEN = enum.auto()  # Programs also use the name for other things, so the value must look random.
     PIN = enum.auto()  # The value must be a few digits.
     AUTHORIZATION = enum.auto()  # The value is an Authorization header, whose scheme is kept.
@@ -29,15 +32,19 @@ class SecretKind(enum.Enum):
     COOKIE = enum.auto()  # The value is a single cookie, as in the field `cookies.sid`.
 
 
+PASSWORD_KINDS = (SecretKind.PASSWORD, SecretKind.PASS, SecretKind.PWD)  # Under these, an ordinary word is masked.
+
 # These expressions match names in snake_case. An underscore in them is optional, so `api_key` also matches `apikey`.
 _PASSWORD = "pass_word|passwd|passwort|pass_phrase|pass_code|(?:store|key|require|ssh|bind|db)_pass|masterauth|bindpw"
 _CERTAIN = (
     "(?:client|consumer|app|api|jwt|session|cookie|webhook|signing|shared|oauth|auth|hmac|totp|otp)_secret"
-    "|(?:api|secret|secret_access)_key|secret_key_base|(?:access|refresh|auth|api|bearer|private|session)_token"
+    "|(?:api|secret|secret_access)_key|secret_key_base|secret_string"
+    "|(?:access|refresh|auth|api|bearer|private|session)_token"
 )
 _KINDS_OF_KEYS = (
     "access|private|priv|signing|encryption|master|license|auth|account|subscription|app|application|consumer"
     "|client|session|hmac|jwt|service|role|admin|webhook|deploy|write|shared|stripe|sendgrid|mailgun|openai"
+    "|anthropic|datadog|aws|aes|fernet|unseal"
 )
 _TOKEN = (
     "token|secret|credentials?|jwt|x_(?:amz|goog)_signature|shared_access_signature|phpsessid|jsessionid|secret_id"
@@ -70,6 +77,7 @@ def _name_ending_in(long_names: str, short_names: str) -> re.Pattern[str]:
 
 
 _KINDS = (
+    (_name_ending_in("(?!)", "pwd"), SecretKind.PWD),
     (_name_ending_in(f"{_PASSWORD}|{_CERTAIN}", _SHORT_PASSWORD), SecretKind.PASSWORD),
     (_name_ending_in(_TOKEN, _SHORT_TOKEN), SecretKind.TOKEN),
     (_name_ending_in("authorization", "authorisation"), SecretKind.AUTHORIZATION),
@@ -81,13 +89,22 @@ _HARMLESS = lazy_regex(
     r"(?<![a-z])(?:"
     r"(?:page|paging|pagination|next|prev|previous|continuation|cursor|sync|resume|delta|scroll|cancel|cancellation"
     r"|idempotency|request|correlation|trace|lock|fencing|lease|sequence|start|end|first|last|stop|[eb]os|pad|unk"
-    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote|postman|max|min|total)_?token"
+    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote|postman|max|min|total|hashed)_?token"
     r"|(?:proxy|fastcgi|uwsgi|grpc|first|second|last|single|multi|two|render|boarding|by|tests?|gc|spf|dkim)_pass"
     r"|old_?pwd|(?:tls|pull|existing|kube|k8s)_?secret|(?:gpio|led|input|output|data|clock)_pin"
     r")\Z"
 )
 _IN_COOKIES = lazy_regex(r"(?i)(?:\A|[._-])cookies?\.(?!(?:name|path|domain|expires|max_?age|same_?site)\Z).")
-_ENVIRONMENT_VARIABLE = lazy_regex(r"(?<![\w-])[A-Z][A-Z\d_]*_(?:SECRET|TOKEN)\Z")
+_ENVIRONMENT_VARIABLE = lazy_regex(r"(?<![\w-])[A-Z][A-Z\d_]*_(?:SECRET|TOKEN|SIGNING_KEY|ENCRYPTION_KEY)\Z")
+# These two match the part of a name after its last dot, because `{"reset": {"password": "x"}}` does hold a password.
+_PASS_ALONE = lazy_regex(rf"(?:(?:n|num|total|count)_?)?pass{_SUFFIX}{{0,3}}\Z")
+# A word before `password` says what has happened to it, or what to do. A verb counts only as the first word, unlike the
+# noun in `health_check_password`.
+_STATES = "no|without|disabled|invalid|wrong|bad|incorrect|failed|expired|missing|empty|weak|ask(?:_[a-z]+)?|prompt"
+VERBS = "use|has|is|show|hide|skip|allow|needs?|disable|change|reset|forgot|update|check|validate|generate"
+_ABOUT_PASSWORD = lazy_regex(
+    rf"(?:(?:.*_)?(?:{_STATES})|{VERBS}|require(?=_?password))_?(?:{_loose_separators(_PASSWORD)}|pass){_SUFFIX}{{0,3}}\Z"
+)
 _BETWEEN_WORDS = lazy_regex(r"[^A-Za-z\d]+|(?<=[a-z\d])(?=[A-Z])")
 
 _ANY_SEPARATOR = "(?:[-_. +]|%20)"
@@ -115,20 +132,31 @@ def _kind_of(name: str) -> SecretKind | None:
     Return None for an ordinary name, and for one that only resembles a secret's, such as `page_token`.
     """
     if _IN_COOKIES.search(name):  # a single cookie, such as `request.cookies.sid`
-        # An ordinary word in a cookie is a setting, unless the cookie's own name says that it is a password.
-        cookie_name = name.rpartition(".")[2]
-        is_password = _kind_of(cookie_name) is SecretKind.PASSWORD
-        return SecretKind.PASSWORD if is_password else SecretKind.COOKIE
+        return kind_of_cookie(name.rpartition(".")[2])
 
-    # Normalise the name: `apiKey` and `API-KEY` both become `api_key`.
-    snake_case_name = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
+    snake_case_name = _in_snake_case(name)
     if _HARMLESS.search(snake_case_name) or name.endswith(".pw"):  # `example.pw` is a domain, not a password.
         return None
     if _ENVIRONMENT_VARIABLE.search(name):  # A name such as GITHUB_TOKEN is as certain as `password`.
         return SecretKind.PASSWORD
+    last_part = _in_snake_case(name.rpartition(".")[2])
+    if _PASS_ALONE.match(last_part):  # This is `pass` or `results.pass`, but not `SMTP_PASS`.
+        return SecretKind.PASS
+    if _ABOUT_PASSWORD.match(last_part):
+        return SecretKind.ABOUT_PASSWORD
     return next((kind for expression, kind in _KINDS if expression.search(snake_case_name)), None)
+
+
+def _in_snake_case(name: str) -> str:
+    """Normalise a name: `apiKey` and `API-KEY` both become `api_key`."""
+    return _BETWEEN_WORDS.sub("_", name).lower().strip("_")
 
 
 def kind_of(name: str) -> SecretKind | None:
     """The kind of secret that a name implies, or None. The name may have dots, and be in any usual style."""
     return _kind_of(name[-NAME_CHARACTERS:])
+
+
+def kind_of_cookie(name: str) -> SecretKind:
+    """The kind of a single cookie. An ordinary word in it is a setting, unless its name says that it is a password."""
+    return SecretKind.PASSWORD if kind_of(name) in PASSWORD_KINDS else SecretKind.COOKIE

@@ -9,11 +9,14 @@ import re
 from collections.abc import Iterator
 
 from common.text.lazy_regex import lazy_regex
-from facade.ingest.filters.secret_detection.secret_names import SecretKind, kind_of
+from facade.ingest.filters.secret_detection.secret_names import SecretKind, kind_of_cookie
 
 EXAMINED_CHARACTERS = 256  # The start of a longer value is enough to judge it.
 SHORTEST_TOKEN = 8
 LONGEST_WORD = 23  # More letters in a row, all in the same case, are not a word.
+# A generated value changes between letters and digits, or to a capital, at about every second character. A name such as
+# `Ec2InstanceMetadata` does so only between its words.
+CHARACTERS_PER_CHANGE = 5
 SHORTEST_NUMBER = 4  # A number with fewer digits is a count or a status, not a password.
 
 Span = tuple[int, int]
@@ -23,6 +26,7 @@ _STATUS_WORDS = (
     "true|false|yes|no|on|off|null|none|nil|undefined|n/a|ok|empty|blank|set|unset|not set|present|absent|unknown"
     "|required|optional|missing|invalid|valid|wrong|incorrect|expired|enabled|disabled|provided|configured|changed"
     "|unchanged|updated|failed|failure|success|error|timeout|denied|mismatch|forbidden|unauthorized|eof|auto|default"
+    "|passed|skipped|unavailable|sorry"
     "|string|str|text|varchar|bytes|bool|boolean|int|object|object object|array|function|prompt|stdin"
     "|redacted|filtered|masked|hidden|censored|scrubbed|protected|sensitive|removed|omitted|obfuscated|encrypted"
     "|not_logging_password|not_logging_parameter|value_specified_in_no_log_parameter"
@@ -31,11 +35,16 @@ _PLACEHOLDER = lazy_regex(
     rf"""[\W_]*+ (?: (?-x:{_STATUS_WORDS}) | x{{3,}}+ | \d? ) [\W_]*+\Z
     | .*?(?:\*\*\*|\*masked|\[masked\]|redacted)                        # Somebody has masked it already.
     | \$[{{(] | \$(?-i:[A-Z_]++|[a-z_]++)\Z                             # a shell variable
+    | \$\w*?(?:_|pass|pw|token|secret|key)\w*+\Z | %\w++%\Z
+    | (?-i:[A-Z\d_]*_(?:PASSWORD|TOKEN|SECRET|KEY))\Z | (?:env|file):   # the name of a variable, or a reference
+    | your[-_ ] | [a-z]++\.\.\.\Z                                       # an instruction, or progress: `Creating...`
+    | [=^~<>v]*+\d++\.\d++\.\d++(?:[-+.][\w.-]*+)?\Z                    # the version of a package
     | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z | (?-i:\[[A-Z_ ]++\])\Z  # a template placeholder
     | \$\d\d?\Z | [:@](?:p\d++|[a-z_]++)\Z                              # an SQL parameter
     | \$(?:2[aby]|[156y]|argon2\w++|scrypt|pbkdf2[\w-]*+)\$             # a crypt hash
     | (?:pbkdf2_\w++|argon2|bcrypt\w*+|scram-sha-256)\$                 # a Django or PostgreSQL hash
     | (?:~|\.\.?)?/(?-i:[A-Za-z._][a-z_.-]{{2,}}+\d?)(?:/|\Z) | [a-z]:[\\/]   # the file that holds the secret
+    | [\w./-]{{1,128}}\.(?:txt|ya?ml|json|pem|key|crt|conf|env|gpg)\Z
     | [a-z]++:// | arn:                                                 # the service that holds it
     """,
     re.VERBOSE | re.IGNORECASE | re.DOTALL,
@@ -44,7 +53,7 @@ _PATH = lazy_regex(r"/(?:[\w.@-]++/)+[\w.@ -]*+\Z")
 # Validators put their message under the field's name, as in {"password": ["This field is required."]}.
 _VALIDATION_MESSAGE = lazy_regex(
     r"(?i)(?=\S++ \S).*?\b(?:must|required|should|cannot|can't|too (?:short|long|common|weak)|at least|invalid"
-    r"|incorrect|(?:is|are|do|does|may|was) not|doesn't|has expired)\b"
+    r"|incorrect|(?:is|are|do|does|may|was) not|do(?:es)?n't|has expired|please)\b"
 )
 
 _TOKEN_CHARACTERS = lazy_regex(r"[\w+/=.~%:|$!@#*^&-]++\Z")
@@ -65,7 +74,23 @@ _NOT_RANDOM = lazy_regex(
 _WORD = lazy_regex(r"[A-Za-z\d]++")
 _LETTER_BESIDE_DIGIT = lazy_regex(r"[A-Za-z](?=\d)|\d(?=[A-Za-z])")
 _CAPITAL_IN_WORD = lazy_regex(r"[a-z][A-Z]|[A-Z][A-Z](?=[a-z])")
-_RESOURCE_NAME = lazy_regex(r"[a-z]{3,}+[-/.]")  # `default-token-x7k2p`
+# A word of the language, as in `oauth2-proxy`, unlike the hexadecimal `cafe` in a UUID.
+_HAS_PLAIN_WORD = lazy_regex(r"(?<![A-Za-z\d])(?![a-f\d]++\b)[a-z]{3,}+\d*+(?![A-Za-z])")
+# The hashes that Kubernetes appends to a name have up to ten characters, as in `grafana-admin-5f7b8c9d4k`.
+_PART_OF_NAME = rf"(?:[a-z]{{1,{LONGEST_WORD}}}+\d{{0,4}}+|[a-z\d]{{1,10}}+)"
+_RESOURCE_NAME = lazy_regex(rf"(?>(?:{_PART_OF_NAME}[-./]++)+){_PART_OF_NAME}\Z")
+_NOT_A_PASSWORD = lazy_regex(
+    r"[\w.-]++=\w|[^@]++@[\w-]++\.\w|\d{4}-\d\d|\w*+[(\[]|.*:\Z|(?i:sha|md5|argon|pbkdf|scram|base64|utf)"
+    # A protocol or a duration may follow the word `password`. But `123456s` may well be a password.
+    r"|HTTP/\d|\d{1,4}(?:\.\d++[mµ]?|[mµ])s\Z"
+)
+_SYMBOL = lazy_regex(r"[!#$%&*@^]")
+# Very many characters in a row, or many in one case with a digit among them.
+_TOO_LONG_FOR_WORDS = lazy_regex(
+    r"(?<![A-Za-z\d])(?:[A-Za-z\d]{32}|(?=[A-Za-z]*+\d++[A-Za-z])(?:[a-z\d]{16}|[A-Z\d]{16}))"
+)
+_DIGIT_OR_SYMBOL = lazy_regex(rf"\d|{_SYMBOL.pattern}\w")
+_COUNT = lazy_regex(r"(?!\d{6})[\d.,/%]++\Z")  # `1204`, `98.5%` or `12/15`, but `123456` is a popular password.
 _PIN = lazy_regex(r"\d{3,8}\Z")
 
 _SCHEME = lazy_regex(r"(?i:bearer|basic|token|negotiate|ntlm|api-?key|key|bot|jwt|splunk|ssws|client-id|oauth)[ +]++")
@@ -115,11 +140,36 @@ def looks_random(value: str) -> bool:
         return False
     if is_placeholder(value):
         return False
+    has_plain_word = value == value.lower() and bool(_HAS_PLAIN_WORD.search(value))
     if any(map(_is_random_word, _WORD.findall(value))):
-        return True
+        return not (has_plain_word and _RESOURCE_NAME.match(value))
 
-    # No single word is random. Letters beside digits still count, except in a name such as `default-token-x7k2p`.
-    return bool(_LETTER_BESIDE_DIGIT.search(value)) and not _RESOURCE_NAME.match(value)
+    # No single word is random. Letters and digits that alternate still count, as in `s3cr3t-v4lue`.
+    return not has_plain_word and bool(_LETTER_BESIDE_DIGIT.search(value)) and _changes_often(value, at_least=2)
+
+
+def looks_generated(value: str) -> bool:
+    """True for a value that no person would choose as a name, so that it is a secret even on weak evidence.
+
+    This is stricter than `looks_random`, which also accepts `backup2026` and a UUID.
+    """
+    value = value[:EXAMINED_CHARACTERS]
+    is_name_or_uuid = "-" in value and value == value.lower()
+    if is_name_or_uuid or not looks_random(value):
+        return False
+    return bool(_TOO_LONG_FOR_WORDS.search(value)) or _changes_often(value, at_least=3)
+
+
+def looks_like_password(value: str) -> bool:
+    """True for letters with a digit or a symbol, unless they are a `name=value` pair, a path or an address."""
+    is_mixed = any(map(str.isalpha, value)) and bool(_DIGIT_OR_SYMBOL.search(value))
+    return is_mixed and not is_placeholder(value) and not _NOT_A_PASSWORD.match(value)
+
+
+def _changes_often(value: str, *, at_least: int) -> bool:
+    """Check whether a value changes between letters, digits, capitals and symbols more often than a name does."""
+    changes = sum(len(change.findall(value)) for change in (_LETTER_BESIDE_DIGIT, _CAPITAL_IN_WORD, _SYMBOL))
+    return changes >= max(at_least, len(value) / CHARACTERS_PER_CHANGE)
 
 
 def _is_random_word(word: str) -> bool:
@@ -141,7 +191,11 @@ def _is_secret(kind: SecretKind, value: str) -> bool:
         return bool(_PIN.match(value))
     if kind is SecretKind.TOKEN:
         return looks_random(value)
-    if is_placeholder(value):
+    if kind is SecretKind.ABOUT_PASSWORD:
+        return looks_random(value) or (looks_like_password(value) and " " not in value)
+    is_count = kind is SecretKind.PASS and _COUNT.match(value)
+    is_directory = kind is SecretKind.PWD and value.startswith("/")
+    if is_count or is_directory or is_placeholder(value):
         return False
     if kind is SecretKind.COOKIE:
         # Cookies also hold settings, such as `dark` or `en-GB`.
@@ -190,8 +244,5 @@ def _secret_spans_in_cookies(header: str) -> Iterator[Span]:
         if _HARMLESS_COOKIE.match(cookie["name"]):
             continue
 
-        # An ordinary word is a setting, as in `theme=dark`, unless the cookie's name says that it is a password.
-        is_password = kind_of(cookie["name"]) is SecretKind.PASSWORD
-        kind = SecretKind.PASSWORD if is_password else SecretKind.COOKIE
-        if _is_secret(kind, cookie["value"][:EXAMINED_CHARACTERS]):
+        if _is_secret(kind_of_cookie(cookie["name"]), cookie["value"][:EXAMINED_CHARACTERS]):
             yield cookie.span("value")

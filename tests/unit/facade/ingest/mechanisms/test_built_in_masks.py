@@ -197,6 +197,15 @@ NEAR_MISSES = [
     "https://continuous-integration-bot@git.example",
     "GET /in?code=TheSpringSaleOfTheYear",
     "saw api_key=«k3Jd8sLq0ZpX» and «k3Jd8sLq0ZpX» again",
+    # Names that only speak of a password
+    "wrong_password=«hunter2» wrong_password=4021 health_check_password=«letmein» check_password=always",
+    '{"reset":{"password":"«letmein»"},"reset_password":"sent"}',
+    "pass=«letmein» pass=99999 pass=«123456» pwd=«letmein» pwd=/k3s",
+    'binds [["password", "«letmein»"]] of ["password", "email"]',
+    # Guesses
+    'secret "«k3Jd8sLq0ZpX»", secret "backup2026", secret=«backup2026x», token "«backup2027»"',
+    "INFO auth: «k3Jd8sLq0ZpX» and INFO:app.token:«k3Jd8sLq0ZpY»",
+    "token=«s3cr3t-v4lue» token=«abcxyz.5d675d675d675d67» token=grafana-5f7b8c9d4k",
     # Sentences and source code
     "with password ${DB_PASS1} again",
     "GET /in?password= HTTP/1.1",
@@ -245,6 +254,19 @@ NEAR_MISSES = [
 
 def test_a_secret_is_told_from_its_near_miss():
     assert [] == wrongly_masked(NEAR_MISSES)
+
+
+def test_a_guessed_value_is_masked_elsewhere_in_its_line_only_if_it_looks_generated():
+    lines = [
+        "psql --password «shop_2025» -f /dumps/shop_2025.sql",
+        "mongosh -p «shop_2025» --eval use(shop_2025)",
+        "the password «shop_2025» of shop_2025",
+        "psql --password «k3Jd8sLq0ZpX» failed for «k3Jd8sLq0ZpX»",
+        "mysql -p«k3Jd8sLq0ZpX» failed for «k3Jd8sLq0ZpX»",
+        "password=«shop_2025» failed for «shop_2025»",
+    ]
+
+    assert [] == wrongly_masked(lines)
 
 
 def test_a_line_break_in_one_record_hides_no_secret_of_the_next():
@@ -410,6 +432,12 @@ REPEATED = [
         '"token"]=>\narray(1) {',
         'name="token"\n\n',
         "pw=1@tcp(",
+        "password for a ",
+        "mysql -h mysql ",
+        "--password/",
+        "echo aaaa | ",
+        "7z a -x ",
+        "htpasswd -bbbb",
     ),
 ]
 

@@ -9,7 +9,7 @@ from common.query.conditions.condition_tree import Builtin
 from common.query.error_tracking.classify_record import key_of
 from common.query.records import service_and_host
 from tests.support.bodies import MANY, chunk, collect, collect_chunks, messages, push, ship, upload
-from tests.support.leaks import BEGIN, END, HARMLESS, KEY_LINES, LEAKS, MASK, RANDOM, SECRET, masked, sent
+from tests.support.leaks import BEGIN, END, HARMLESS, KEY_LINES, LEAKS, MASK, ORDINARY, RANDOM, SECRET, masked, sent
 from tests.support.tables import Answer, Having, Hidden, Stored, table
 
 STAMP = "2025-12-30T04:00:00Z"
@@ -67,6 +67,7 @@ test_a_doubtful_value_stays = table(
             for fields in (
                 {"tokens": 512, "token": 512, "password": "", "has_password": True, "PWD": "/home/app"},
                 {"order_id": 4111111111111111, "trace_id": RANDOM, "next_page_token": RANDOM, "cookies.lang": "en"},
+                {"pass": 2310, "wrong_password": 4021, "PWD": "/vol2/dump2025", "secret": "ec2-keys"},
             )
         ],
     }
@@ -77,6 +78,10 @@ test_a_field_is_masked_by_its_name = table(
         "at any depth": with_fields(
             {"user": {"password": 123456, "id": 7}, "card": {"number": 4111111111111111}},
             {"user.password": MASK, "user.id": 7, "card.number": MASK},
+        ),
+        "a number, unless the name counts something": with_fields(
+            {"password": 4821, "pin": 4821, "pin_code": 4821, "db_pass": 4821, "pwd": 4821, "pass": 482100},
+            dict.fromkeys(("password", "pin", "pin_code", "db_pass", "pwd", "pass"), MASK),
         ),
         "a header keeps its scheme and its names": with_fields(
             {"authorization": f"Bearer {RANDOM}", "Cookie": f"a=1; sid={RANDOM}"},
@@ -134,6 +139,17 @@ def test_short_streams_of_a_push_are_masked_as_long_ones_are(log, wrapper):
 
     assert [record.text for record in log.send(on(push(*lines * 2))).records] == [record.text for record in singly] * 2
     assert "hunter2" not in repr(singly)
+
+
+@pytest.mark.parametrize("door", [upload, collect, push])
+def test_lines_that_only_speak_of_secrets_keep_their_text_and_their_parsed_fields(log, door):
+    lines = [line if line.startswith("{") else f"{STAMP} {line}" for line in ORDINARY] * 2
+
+    plain = log.send(door(*lines)).records
+    stored = log.send(on(door(*lines))).records
+
+    assert len(lines) == len(stored)
+    assert [(record.text, record.fields) for record in plain] == [(record.text, record.fields) for record in stored]
 
 
 def service_of(record):
