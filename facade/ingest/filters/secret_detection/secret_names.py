@@ -24,7 +24,7 @@ class SecretKind(enum.Enum):
     PASSWORD = enum.auto()  # The name leaves no doubt, so even an ordinary word is masked.
     PASS = enum.auto()  # As a password, but a number counts the tests that have passed.
     PWD = enum.auto()  # As a password, but a path is the working directory.
-    ABOUT_PASSWORD = enum.auto()  # A switch or a counter, such as `no_password`. Words and numbers are its settings.
+    ABOUT_PASSWORD = enum.auto()  # A switch or a counter, as in `--no-password`. Words and numbers are its settings.
     TOKEN = enum.auto()  # Programs also use the name for other things, so the value must look random.
     PIN = enum.auto()  # The value must be a few digits.
     AUTHORIZATION = enum.auto()  # The value is an Authorization header, whose scheme is kept.
@@ -99,11 +99,12 @@ _ENVIRONMENT_VARIABLE = lazy_regex(r"(?<![\w-])[A-Z][A-Z\d_]*_(?:SECRET|TOKEN|SI
 # These two match the part of a name after its last dot, because `{"reset": {"password": "x"}}` does hold a password.
 _PASS_ALONE = lazy_regex(rf"(?:(?:n|num|total|count)_?)?pass{_SUFFIX}{{0,3}}\Z")
 # A word before `password` says what has happened to it, or what to do. A verb counts only as the first word, unlike the
-# noun in `health_check_password`.
+# noun in `health-check-password`.
 _STATES = "no|without|disabled|invalid|wrong|bad|incorrect|failed|expired|missing|empty|weak|ask(?:_[a-z]+)?|prompt"
 VERBS = "use|has|is|show|hide|skip|allow|needs?|disable|change|reset|forgot|update|check|validate|generate"
 _ABOUT_PASSWORD = lazy_regex(
-    rf"(?:(?:.*_)?(?:{_STATES})|{VERBS}|require(?=_?password))_?(?:{_loose_separators(_PASSWORD)}|pass){_SUFFIX}{{0,3}}\Z"
+    rf"(?:(?:.*_)?(?:{_STATES})|{VERBS}|require(?=_?password))_?"
+    rf"(?:{_loose_separators(_PASSWORD)}|pass){_SUFFIX}{{0,3}}\Z"
 )
 _BETWEEN_WORDS = lazy_regex(r"[^A-Za-z\d]+|(?<=[a-z\d])(?=[A-Z])")
 
