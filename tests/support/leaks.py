@@ -89,7 +89,9 @@ LEAKS = [
     "CREATE USER 'shop'@'%' IDENTIFIED BY '«hunter2»'",
     '[0 127.0.0.1:5000] "AUTH" "default" "«hunter2»"',
     "mysql -h mysql -p«letmein» && sh -c mysql -p«letmein» && docker exec -i mysql /bin/mysql -uroot -p«letmein»",
+    "sudo -E mysql -p«hunter2» shop; bash -lc mongo admin -u root -p «hunter3»",
     "sshpass -v -p«hunter2» scp -p a.txt host:",
+    "sshpass -P passphrase -p «hunter2» ssh host; sshpass -P 'Enter key' -p «hunter3» ssh host",
     "echo '«hunter2»' | sudo -S id; echo «hunter3» | docker login -u ci --password-stdin",
     "htpasswd -bc users.db ada «hunter2» && htpasswd -nb ada «hunter3» && rabbitmqctl add_user shop «hunter4»",
     "zip -r -P «hunter2» a.zip docs; 7z a a.7z -p«hunter3» docs; sqlplus -S scott/«tiger4»@orcl",
@@ -106,6 +108,8 @@ LEAKS = [
     f"using API key «{'5d67' * 8}» and a reset token for ada: «{RANDOM}»",
     "login as ada with password «hunter2» failed",
     "A temporary password is generated for root@localhost: «kq3;Zp!u7w»",
+    "Temporary password for ada: «48151623»",
+    "Initial admin password for user admin is: «blue-horse-lamp»",
     f"rejected token «{RANDOM}» of ada",
     # Headers
     f"Authorization: Bearer «{RANDOM}» from 10.0.0.1",
@@ -194,6 +198,7 @@ ORDINARY = [
     "sudo[7]: bob : TTY=pts/1 ; PWD=/vol2/dump2025 ; USER=root ; COMMAND=/bin/rm -r /vol2/dump2025/tmp",
     f"sudo[7]: bob : PWD=/k3s/{'5d67' * 10} ; USER=root ; COMMAND=/usr/sbin/adduser --disabled-password runner01",
     "pg_restore --no-password billing_2025; ansible-playbook --ask-vault-pass deploy; wp reset-password user01",
+    "WARNING! Using --password via the CLI is insecure. The --password option is deprecated: use --password or a file",
     # Options of other programs
     "docker run --name mongo -p 27018 mongo:6; docker run -d mongo -p 127.0.0.1:27018:27017",
     "find /var/lib/mysql -mtime 7 -print; journalctl -u mariadb -perr; sshpass -e ssh -p 2200 host",

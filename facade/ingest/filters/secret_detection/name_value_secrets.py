@@ -102,6 +102,13 @@ _WORD_OF_SENTENCE = lazy_regex(r"(?<![:=,] )(?<!\S)(?!(?:with|and|using|default|
 _END_OF_VALUE = lazy_regex(r"""[ \t]*+(?:\Z|[\r\n,;)\]}]|["'](?!\w)|\\n)| [\w-]++[:=]""")
 # The text before a name that ends a path, an image, a shell variable, a test, or a logger in Python's default format.
 _START_OF_LONGER_NAME = lazy_regex(r"(?:[/$]|Tests?\.|\b(?:DEBUG|INFO|WARNING|ERROR|CRITICAL):\w++\.)[\w.-]*+\Z")
+_QUOTE_OR_END_OF_LINE = lazy_regex(r"""["'\r\n]|\\[n"]|\Z""")
+_NAME_OF_RESOURCE = lazy_regex(r"[\w./-]++")
+# These continue a sentence about an option, as in Docker's "Using --password via the CLI is insecure".
+_WORDS_AFTER_MENTIONED_OPTION = frozenset(
+    {"and", "or", "is", "was", "must", "cannot", "requires", "for", "in", "instead", "to", "via", "with"}
+    | {"argument", "flag", "option", "parameter"}
+)
 _USER = lazy_regex(r"(?i)(?<![a-z])user(?:name)?\b")
 _IN_LIST_OF_PAIRS = lazy_regex(r"(?:\[|\],)\s*+\Z")
 
@@ -181,7 +188,7 @@ def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tup
         if text.endswith(('"', "'", "<"), 0, name_start):
             name_start -= 1
         candidates = _edits_for_value(secret_kind, text, (value_start, value_end), name_start)
-        edits = [edit for candidate in candidates if (edit := _weighed(candidate, match, secret_kind))]
+        edits = [edit for candidate in candidates if (edit := _confirmed(candidate, match, secret_kind))]
         for edit in edits:
             yield name, edit
 
@@ -191,36 +198,49 @@ def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tup
             position = max(position, value_end)
 
 
-def _weighed(edit: Edit, name: re.Match[str], kind: SecretKind) -> Edit | None:
-    """Judge a value by how firmly the syntax ties it to its name. Return None if the evidence is too weak to mask it.
+def _confirmed(edit: Edit, name: re.Match[str], kind: SecretKind) -> Edit | None:
+    """Return the edit if the syntax ties its value to the name firmly enough to mask it, or else None.
 
-    The edit is marked if it rests on a guess.
+    `name` is the match of the name with its sign. If only a space follows the name, the value is a guess.
     """
-    text = name.string
-    value = text[edit.start : edit.end]
     syntax = name.groupdict()
     sign = syntax.get("sign") or ""
-
-    # Only a space follows the name, as in `--password x` and `secret "x"`.
     if not (sign or syntax.get("dump") or syntax.get("element") or syntax.get("form_part")):
-        is_option = name[0].startswith("-")
-        if is_option and kind is SecretKind.ABOUT_PASSWORD:  # A switch such as `--no-password` takes no value.
-            return None
-        if looks_generated(value):
-            return edit
+        return _confirmed_guess(edit, name, kind)
+    if sign.strip() != ":" or syntax["quote"]:
+        return edit
+
+    text = name.string
+    value = text[edit.start : edit.end]
+    # This colon only separates the parts of something longer, as in `/etc/passwd:root` and `INFO:app.token:ok`.
+    in_longer_name = sign == ":" and _START_OF_LONGER_NAME.search(
+        text, max(name.start() - NAME_CHARACTERS, 0), name.start()
+    )
+    # In `auth: 7c1d9e2f signed in`, `auth` is the logger, and the first word of its message is a request id. Such an id
+    # is often hexadecimal, and so looks generated. In a list of settings, the value is quoted or ends the line.
+    is_auth = name[0].lower().partition(":")[0] == "auth"
+    if is_auth and (in_longer_name or not _QUOTE_OR_END_OF_LINE.match(text, edit.end)):
+        return edit if looks_generated(value) and value != value.lower() else None
+    return edit if not in_longer_name or looks_generated(value) else None
+
+
+def _confirmed_guess(edit: Edit, name: re.Match[str], kind: SecretKind) -> Edit | None:
+    """Judge a value that follows its name after only a space, as in `--password x` and `secret "x"`.
+
+    Return None if it is kept. Otherwise return the edit, marked as a guess unless the value looks generated.
+    """
+    value = name.string[edit.start : edit.end]
+    if looks_generated(value):
+        return edit
+
+    if name[0].startswith("-"):
+        # A switch such as `--no-password` takes no value, and nor does an option that a sentence only mentions.
+        is_harmless = kind is SecretKind.ABOUT_PASSWORD or value in _WORDS_AFTER_MENTIONED_OPTION
+    else:
         # A sentence calls a secret, a key or a cookie by its name, whereas it quotes a password or a token itself.
         has_name = kind in (SecretKind.TOKEN, SecretKind.COOKIES) and "token" not in name[0].lower()
-        return None if has_name and not is_option else edit._replace(is_guess=True)
-
-    is_secret = True
-    if sign.strip() == ":" and not syntax["quote"]:
-        # `auth:` is usually the part of a program that writes the line, and a request id in hexadecimal may follow it.
-        if name[0].lower().partition(":")[0] == "auth":
-            is_secret = looks_generated(value) and value != value.lower()
-        # This colon only separates the parts of something longer, as in `/etc/passwd:root` and `INFO:app.token:ok`.
-        elif sign == ":" and _START_OF_LONGER_NAME.search(text, max(name.start() - NAME_CHARACTERS, 0), name.start()):
-            is_secret = looks_generated(value)
-    return edit if is_secret else None
+        is_harmless = has_name and bool(_NAME_OF_RESOURCE.fullmatch(value))
+    return None if is_harmless else edit._replace(is_guess=True)
 
 
 def _secrets_in_object(parent: str, origin: int, text: str, position: int) -> Iterator[tuple[str, Edit]]:
@@ -361,9 +381,8 @@ def _is_prose(name: re.Match[str], value: str, end: int, before: str) -> bool:
         return True
 
     bare_name = name[0].partition(":")[0].lower().strip("\"'")
-    if (
-        bare_name.rstrip(string.digits) == "pass"
-    ):  # `pass: x` is usually a test's result, unless a user is named before it
+    # `pass: x` is usually a test's result, unless a user is named before it.
+    if bare_name.rstrip(string.digits) == "pass":
         return not _USER.search(before)
 
     last_words_start = max(len(before) - WORDS_CHARACTERS, 0)

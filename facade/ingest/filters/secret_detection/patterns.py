@@ -13,6 +13,7 @@ from typing import NamedTuple
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.filters.secret_detection.secret_names import VERBS
 from facade.ingest.filters.secret_detection.secret_values import (
+    could_be_password,
     is_placeholder,
     looks_generated,
     looks_like_password,
@@ -124,8 +125,12 @@ _ARGUMENT = r"""(?P<value>(?<=['"])[^'"\\\n]{1,256}+(?=['"])|[^\s'"\\-][^\s'"\\]
 
 # A server gives its name to its folders, user and container too. So the name is not a command if it is the value of an
 # option or the end of a folder, as in `--name mongo` and `/var/lib/mysql`, unless a client's user or host follows it.
-_SERVER_AS_VALUE = r"(?:[ ]-(?!c[ ]|-[ ])[\w-]++[ =]|(?<!bin)(?<!\.)/)(?:mysql|mariadb|mongo)(?=[ ])"
-_NOT_A_COMMAND = rf"{_SERVER_AS_VALUE}(?![ ]-(?:u(?!ser)|h|-user|-host))"
+# Of the short options, only those for a user, host, name, group or owner count. Most others are switches that a command
+# does follow, as in `sudo -E mysql` and `bash -lc mysql`.
+_OPTION_WITH_VALUE = r"[ ](?:--[\w-]++|-[uhngo]|-user|-name)[ =]"
+_FOLDER = r"(?<!bin)(?<!\.)/"  # The slash in `/usr/bin/mysql` and `./mysql` precedes a program.
+_CLIENT_OPTION = r"[ ](?:-u(?!ser)|-h|--user|--host)"  # `-user` is an option of `find`.
+_NOT_A_COMMAND = rf"(?:{_OPTION_WITH_VALUE}|{_FOLDER})(?:mysql|mariadb|mongo)(?=[ ])(?!{_CLIENT_OPTION})"
 
 
 def _cli_password(programs: str, option: str) -> SecretPattern:
@@ -144,12 +149,17 @@ def _cli_password(programs: str, option: str) -> SecretPattern:
     )
 
 
+# `-P passphrase` or `-P 'Enter key'`. In a list of arguments, the closing quote belongs to the gap that follows.
+_SSHPASS_PROMPT = rf"""-P{_GAP}?(?:(?<=["'])[^"'\n]{{1,64}}+(?:["'](?=[ ]))?|[^\s"']{{1,64}}+)"""
+
 _COMMAND_PATTERNS = (
     _cli_password("mysql(?:dump|admin|import|check|sh)?|mariadb(?:-dump|-admin)?", r"""-p(?:['"](?![,\]]))?"""),
     _cli_password("mongo(?:sh|dump|restore|export|import)?", f"-p{_GAP}"),
     _cli_password(r"(?:docker|podman|buildah|skopeo|registry|az|oc|cf)\W+login|twine\W+upload", f"-p{_GAP}"),
-    # Any later `-p` belongs to the command that sshpass runs.
-    _pattern(r"sshpass\W.*p", rf"""["']?\bsshpass{_GAP}(?:-v{_GAP})?-p(?:{_GAP}|["'])?{_ARGUMENT}"""),
+    _pattern(  # Only sshpass's own options may precede its `-p`. A later one belongs to the command that it runs.
+        r"sshpass\W.*p",
+        rf"""["']?\bsshpass{_GAP}(?:(?:-v|{_SSHPASS_PROMPT}){_GAP}){{0,2}}-p(?:{_GAP}|["'])?{_ARGUMENT}""",
+    ),
     _pattern(
         r"zip (?:-\w+ )*-P |7z[az]? [aetx] .*-p",
         rf"""(?:(?<![\w./-])|(?<=bin/))
@@ -172,7 +182,7 @@ _COMMAND_PATTERNS = (
     ),
     _pattern(  # Commands that take a password at a fixed position
         r"htpasswd -\w*b|rabbitmqctl (?:add_user|change_password) |vault login |ConvertTo-SecureString ",
-        rf"""(?: htpasswd[ ]-(?=\w*b)(?:\w*n\w*+|\w++[ ]{_OPERAND})[ ]{_OPERAND}  # With -n, there is no file.
+        rf"""(?: htpasswd[ ]-(?=\w*b)(?:(?=\w*n)\w++|\w++[ ]{_OPERAND})[ ]{_OPERAND}  # With -n, there is no file.
             | rabbitmqctl[ ](?:add_user|change_password)[ ]{_OPERAND}
             | vault[ ]login(?=[ ][\w.-]{{20}})
             | ConvertTo-SecureString(?:[ ]-String)?(?=[ ]["'])
@@ -195,13 +205,15 @@ _COMMAND_PATTERNS = (
     _pattern(r'(?i:"auth\\*" )', r"""(?i:"auth")[ ](?:"[^"]{1,64}+"[ ])?"(?P<value>[^"]{1,256}+)"(?![ ]")"""),  # Redis
 )
 
-# The words between the name of a secret and its value, as in "password for user ada was changed to x".
+# The words between the name of a secret and its value, as in "password for user ada was changed to x". The clues use
+# them too, and RE2 has no possessive quantifiers.
 _OWNER = r"(?:[ ]is[ ]generated)?[ ](?:for|of)[ ](?:the[ ])?(?:user[ ])?[^\s:]+(?:[ ]user)?"
 _VERB = r"(?:[ ](?:is|was):?|(?:[ ]is|[ ]was|[ ]has[ ]been)?[ ](?:set|reset|changed)[ ]to:?)"
 _LINK = rf"(?:(?:{_OWNER})?{_VERB}|{_OWNER}(?::|[ ]to))[ ]"
 _WORD_WITH_DIGIT_OR_SYMBOL = r"\S*[\d!#$%&*@^]"
 # The end of an option, a path or a command, as in `--no-password`, `/account/password` and `reset-password`.
 _IN_LONGER_NAME = rf"(?:(?<!\w)--|/)[\w.-]{{0,64}}password|\b(?:{VERBS})-password"
+_ANNOUNCEMENT = r"(?:temporary|generated|initial|new)[ ](?:\w+[ ])?password"
 _ONE_TIME_CODE = "otp|(?:verification|2fa|mfa|otp|one-time)[ ]code"
 
 _SENTENCE_PATTERNS = (
@@ -211,12 +223,17 @@ _SENTENCE_PATTERNS = (
         | (?i:\b(?:password|requirepass)(?:{_VERB})?[ ])(?P<value>[^\s"'\\,;]{{6,64}}+)(?![^\s"'\\,;])""",
         looks_like_password,
     ),
-    _pattern(  # "A temporary password is generated for root@localhost: x". Nothing may follow such a password.
+    _pattern(  # "the password for ada is x". Nothing may follow such a password.
         rf"(?i:password{_LINK}{_WORD_WITH_DIGIT_OR_SYMBOL})",
         rf"""{_IN_LONGER_NAME}
         | \bto[ ]\w++[ ](?:the[ ])?password  # An error follows "failed to reset password for ada:".
         | (?i:\bpassword{_LINK})["']?(?P<value>[^\s"'\\]{{6,64}}+)'?(?![^\r\n"\\])""",
         looks_like_password,
+    ),
+    _pattern(  # "A temporary password is generated for root@localhost: x" announces one, so it needs less evidence.
+        rf"(?i:{_ANNOUNCEMENT}{_OWNER})",
+        rf"""(?i:{_ANNOUNCEMENT}{_OWNER}(?::|{_VERB}))[ ](?P<value>[^\s"\\]{{6,64}}+)(?![^\r\n"\\])""",
+        could_be_password,
     ),
     _pattern(  # "rejected API key x", `aws configure set aws_secret_access_key x`
         rf"(?i:(?:token|(?:api|access|secret)[ _]key|secret)(?:{_LINK}| )[\w+/=.~-]{{20}})",

@@ -22,9 +22,9 @@ class SecretKind(enum.Enum):
     """The kinds of names. They differ in how much a value must look like a secret before it is masked."""
 
     PASSWORD = enum.auto()  # The name leaves no doubt, so even an ordinary word is masked.
-    PASS = enum.auto()  # As a password, but a number counts the tests that have passed.
-    PWD = enum.auto()  # As a password, but a path is the working directory.
-    ABOUT_PASSWORD = enum.auto()  # A switch or a counter, as in `--no-password`. Words and numbers are its settings.
+    PASS = enum.auto()  # Like PASSWORD, but a short number is kept: it counts the tests that have passed.
+    PWD = enum.auto()  # Like PASSWORD, but a path is kept: it is the working directory.
+    ABOUT_PASSWORD = enum.auto()  # A switch or a counter, such as `no_password`. Plain words and numbers are kept.
     TOKEN = enum.auto()  # Programs also use the name for other things, so the value must look random.
     PIN = enum.auto()  # The value must be a few digits.
     AUTHORIZATION = enum.auto()  # The value is an Authorization header, whose scheme is kept.
@@ -77,7 +77,7 @@ def _name_ending_in(long_names: str, short_names: str) -> re.Pattern[str]:
 
 
 _KINDS = (
-    (_name_ending_in("(?!)", "pwd"), SecretKind.PWD),
+    (lazy_regex(rf"(?<![a-z])pwd{_SUFFIX}{{0,3}}\Z"), SecretKind.PWD),
     (_name_ending_in(f"{_PASSWORD}|{_CERTAIN}", _SHORT_PASSWORD), SecretKind.PASSWORD),
     (_name_ending_in(_TOKEN, _SHORT_TOKEN), SecretKind.TOKEN),
     (_name_ending_in("authorization", "authorisation"), SecretKind.AUTHORIZATION),

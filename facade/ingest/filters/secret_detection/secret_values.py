@@ -31,14 +31,17 @@ _STATUS_WORDS = (
     "|redacted|filtered|masked|hidden|censored|scrubbed|protected|sensitive|removed|omitted|obfuscated|encrypted"
     "|not_logging_password|not_logging_parameter|value_specified_in_no_log_parameter"
 )
+# A variable's name has digits or mixed case, as in `DB_PASS2` and `dbPass`. With both, it is more likely a password.
+_VARIABLE = r"(?-i:[A-Z\d_]+|[a-z\d_]+|[A-Za-z_]+)"
 _PLACEHOLDER = lazy_regex(
     rf"""[\W_]*+ (?: (?-x:{_STATUS_WORDS}) | x{{3,}}+ | \d? ) [\W_]*+\Z
     | .*?(?:\*\*\*|\*masked|\[masked\]|redacted)                        # Somebody has masked it already.
     | \$[{{(] | \$(?-i:[A-Z_]++|[a-z_]++)\Z                             # a shell variable
-    | \$\w*?(?:_|pass|pw|token|secret|key)\w*+\Z | %\w++%\Z
+    | \$(?=\w*?(?:pass|pw|token|secret|key)){_VARIABLE}\Z               # one that is named after a secret
+    | %{_VARIABLE}%\Z                                                   # a variable of Windows
     | (?-i:[A-Z\d_]*_(?:PASSWORD|TOKEN|SECRET|KEY))\Z | (?:env|file):   # the name of a variable, or a reference
-    | your[-_ ] | [a-z]++\.\.\.\Z                                       # an instruction, or progress: `Creating...`
-    | [=^~<>v]*+\d++\.\d++\.\d++(?:[-+.][\w.-]*+)?\Z                    # the version of a package
+    | your[-_ ]\D*+\Z | [a-z]++\.\.\.\Z                                 # an instruction, or progress: `Creating...`
+    | [=^~<>v]*+\d{{1,3}}(?:\.\d{{1,3}}){{2}}(?:[-+.][\w.-]*+)?\Z       # a package's version, but not a date
     | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z | (?-i:\[[A-Z_ ]++\])\Z  # a template placeholder
     | \$\d\d?\Z | [:@](?:p\d++|[a-z_]++)\Z                              # an SQL parameter
     | \$(?:2[aby]|[156y]|argon2\w++|scrypt|pbkdf2[\w-]*+)\$             # a crypt hash
@@ -85,7 +88,8 @@ _NOT_A_PASSWORD = lazy_regex(
     r"|HTTP/\d|\d{1,4}(?:\.\d++[mµ]?|[mµ])s\Z"
 )
 _SYMBOL = lazy_regex(r"[!#$%&*@^]")
-# Very many characters in a row, or many in one case with a digit among them.
+_USER_AND_PASSWORD = lazy_regex(r"[\w.-]++:\w{6,}+\Z")
+# No name has 32 letters and digits in a row, or 16 in the same case with a digit between two letters.
 _TOO_LONG_FOR_WORDS = lazy_regex(
     r"(?<![A-Za-z\d])(?:[A-Za-z\d]{32}|(?=[A-Za-z]*+\d++[A-Za-z])(?:[a-z\d]{16}|[A-Z\d]{16}))"
 )
@@ -144,8 +148,13 @@ def looks_random(value: str) -> bool:
     if any(map(_is_random_word, _WORD.findall(value))):
         return not (has_plain_word and _RESOURCE_NAME.match(value))
 
-    # No single word is random. Letters and digits that alternate still count, as in `s3cr3t-v4lue`.
-    return not has_plain_word and bool(_LETTER_BESIDE_DIGIT.search(value)) and _changes_often(value, at_least=2)
+    # No single word is random. Letters beside digits still count if the value cannot be a name, as in `ada:hunter2`, or
+    # if they alternate, as in `s3cr3t-v4lue`.
+    if not _LETTER_BESIDE_DIGIT.search(value):
+        return False
+    if _SYMBOL.search(value) or _USER_AND_PASSWORD.match(value):
+        return True
+    return not has_plain_word and _changes_often(value, at_least=2)
 
 
 def looks_generated(value: str) -> bool:
@@ -163,7 +172,12 @@ def looks_generated(value: str) -> bool:
 def looks_like_password(value: str) -> bool:
     """True for letters with a digit or a symbol, unless they are a `name=value` pair, a path or an address."""
     is_mixed = any(map(str.isalpha, value)) and bool(_DIGIT_OR_SYMBOL.search(value))
-    return is_mixed and not is_placeholder(value) and not _NOT_A_PASSWORD.match(value)
+    return is_mixed and could_be_password(value)
+
+
+def could_be_password(value: str) -> bool:
+    """True for anything but a plain word, a placeholder, a `name=value` pair, a path or an address."""
+    return not (value.isalpha() or is_placeholder(value) or _NOT_A_PASSWORD.match(value))
 
 
 def _changes_often(value: str, *, at_least: int) -> bool:
@@ -194,7 +208,8 @@ def _is_secret(kind: SecretKind, value: str) -> bool:
     if kind is SecretKind.ABOUT_PASSWORD:
         return looks_random(value) or (looks_like_password(value) and " " not in value)
     is_count = kind is SecretKind.PASS and _COUNT.match(value)
-    is_directory = kind is SecretKind.PWD and value.startswith("/")
+    # A generated password may begin with a slash too, but no top-level directory has a generated name.
+    is_directory = kind is SecretKind.PWD and value.startswith("/") and not looks_generated(value.split("/")[1])
     if is_count or is_directory or is_placeholder(value):
         return False
     if kind is SecretKind.COOKIE:

@@ -202,10 +202,22 @@ NEAR_MISSES = [
     '{"reset":{"password":"«letmein»"},"reset_password":"sent"}',
     "pass=«letmein» pass=99999 pass=«123456» pwd=«letmein» pwd=/k3s",
     'binds [["password", "«letmein»"]] of ["password", "email"]',
+    # Passwords that resemble a variable, an instruction, a version or a directory
+    "password=«$uperSecret1» password=«$ecret_2024» password=$DB_PASS2 password=$dbPassword",
+    "password=«%Summer2024%» password=%MY_PASS2%",
+    "password=«Your_password123» password=your_password",
+    "password=«12.05.1990» password=12.5.19",
+    "Uid=sa;Pwd=«/x8Kq2mZp9»;Database=shop PWD=/Data01/x8Kq2mZp8",
     # Guesses
+    """secret "«Summer2024!»", credentials '«ada:hunter2»', secret "shop/backup2026" not found""",
+    "reset --change-password «k3Jd8sLq0ZpX» --reset-password user01",
+    "{ auth: '«ada:hunter2»', port: 443 }",
+    f"auth: «{'5d67' * 8}»",
+    f"INFO:app.auth:{'5d67' * 8}",
     'secret "«k3Jd8sLq0ZpX»", secret "backup2026", secret=«backup2026x», token "«backup2027»"',
     "INFO auth: «k3Jd8sLq0ZpX» and INFO:app.token:«k3Jd8sLq0ZpY»",
     "token=«s3cr3t-v4lue» token=«abcxyz.5d675d675d675d67» token=grafana-5f7b8c9d4k",
+    "secret=«summer24!» credentials=«ada:hunter2» auth=system:node:worker1",
     # Sentences and source code
     "with password ${DB_PASS1} again",
     "GET /in?password= HTTP/1.1",
@@ -443,10 +455,10 @@ REPEATED = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("piece", REPEATED)
-def test_the_time_is_linear_in_the_length_of_a_line(piece):
+@pytest.mark.parametrize(("start", "piece"), [*(("password=a1 ", piece) for piece in REPEATED), ("htpasswd -b", "n")])
+def test_the_time_is_linear_in_the_length_of_a_line(start, piece):
     def seconds(length):
-        text = "password=a1 " + piece * (length // len(piece))
+        text = start + piece * (length // len(piece))
         started = time.process_time()
         masked_text(text)
         return time.process_time() - started
