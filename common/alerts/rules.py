@@ -124,6 +124,14 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return not self.every_ms and self.step_ms < self.window_ms
 
     @property
+    def fires_between_steps(self) -> bool:
+        """True for a threshold whose window slides continuously; see `straddling_bursts`.
+
+        Fixed windows are the user's choice. And with `for`, a burst that only just fits the window is too short anyway.
+        """
+        return self.above is not None and self.step_ms < self.window_ms and not self.for_ms
+
+    @property
     def lasting_ms(self) -> int:
         """How long after the first firing window a further one must fire, to satisfy `for`.
 

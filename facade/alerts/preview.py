@@ -17,6 +17,8 @@ from msgspec.structs import replace
 
 from common import ids
 from common.alerts.rules import Group, Rule, RuleKind
+from common.alerts.straddling_bursts import MatchesAt, exact_times_plan, fullest_window
+from common.errors import TableLimitError
 from common.query.pipelines.column_types import INTERNAL, TIME, Cell
 from common.query.pipelines.expressions import Aggregate, Arithmetic, Constant, Dimension, Value
 from common.query.pipelines.pipeline_plans import STAGES, Plan
@@ -119,6 +121,14 @@ class _Tables(BoundedTables):
         # A row has the time of its step, then the values of the group, and last the three aggregates.
         return ((tuple(row[1:-3]), StepMatches(*row[-3:])) for row in self.paced(rows))
 
+    def exact_times(self, from_ms: int) -> defaultdict[Group, list[MatchesAt]]:
+        """Return when each group has matches in one step's time from `from_ms` on. Raises ExhaustedError."""
+        rows = self.rows(exact_times_plan(self._rule.by), from_ms, from_ms + self._rule.step_ms)
+        times = defaultdict[Group, list[MatchesAt]](list)
+        for _step, *group, time_ms, messages in self.paced(rows):
+            times[tuple(group)].append(MatchesAt(time_ms, messages))
+        return times
+
 
 def _step_ms(rule: Rule) -> int:
     """Return the length of the steps in which matches are counted, so that the counts are exact enough for the rule."""
@@ -133,6 +143,8 @@ def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Re
     """Replay a rule that fires on any match, on a number of matches, or on their absence."""
     # To decide at `from_ms`, the rule needs the matches of this much time before it.
     lookback_ms = rule.absent_ms + rule.delay_ms if rule.absent_ms else rule.window_ms - rule.step_ms
+    if rule.fires_between_steps:
+        lookback_ms = rule.window_ms
 
     # Count the matches of each group by step, going back in time until the preview's budget is used up.
     read_ms = to_ms  # Everything from this time on has been read. It moves back until a limit is exhausted.
@@ -145,6 +157,7 @@ def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Re
 
     # The replay starts at the first time for which the whole lookback has been read.
     from_ms = min(read_ms + lookback_ms, to_ms)
+    straddling, warning = _straddling_bursts(tables, rule, groups, from_ms)
     fired = {}
     matches = 0
     # Without any match there is still one group, so that a rule about absence can fire.
@@ -155,10 +168,35 @@ def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Re
             case RuleKind.ABSENT:
                 fired[group] = preview_firings.of_absence(rule, steps, from_ms, to_ms)
             case RuleKind.ABOVE:
-                fired[group] = preview_firings.of_threshold(rule, steps)
+                fired[group] = preview_firings.of_threshold(rule, steps, straddling[group])
             case _:
                 fired[group] = preview_firings.of_matches(steps)
-    return _Replay(from_ms, fired, matches)
+    return _Replay(from_ms, fired, matches, warning)
+
+
+def _straddling_bursts(
+    tables: _Tables, rule: Rule, groups: dict[Group, list[StepMatches]], from_ms: int
+) -> tuple[defaultdict[Group, dict[int, int]], str]:
+    """Return the sizes of the bursts that no step's window shows, by group and step, and a warning if some may lack."""
+    totals_by_step = defaultdict[int, dict[Group, int]](dict)
+    for group, steps in tables.paced(groups.items()):
+        for step_ms, total in preview_firings.undecided_steps(rule, steps):
+            if step_ms >= from_ms:
+                totals_by_step[step_ms][group] = total
+
+    bursts = defaultdict[Group, dict[int, int]](dict)
+    for step_ms in sorted(totals_by_step, reverse=True):
+        try:
+            heads = tables.exact_times(step_ms - rule.window_ms)
+            tails = tables.exact_times(step_ms)
+        except (ExhaustedError, TableLimitError):
+            until = ids.text_of_ms(step_ms + rule.step_ms)
+            return bursts, f"Before {until}, the preview may miss bursts that only just exceed the threshold."
+        for group, total in tables.paced(totals_by_step[step_ms].items()):
+            size = fullest_window(heads[group], tails[group], total, rule.window_ms).messages
+            if size > (rule.above or 0):
+                bursts[group][step_ms] = size
+    return bursts, ""
 
 
 def _replay_kinds(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:

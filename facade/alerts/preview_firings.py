@@ -71,26 +71,52 @@ def of_absence(rule: Rule, steps: Sequence[StepMatches], from_ms: int, to_ms: in
             yield Firing(due_ms, later.first_ms, {})
 
 
-def of_threshold(rule: Rule, steps: Sequence[StepMatches]) -> Iterator[Firing]:
+def of_threshold(rule: Rule, steps: Sequence[StepMatches], straddling: Mapping[int, int]) -> Iterator[Firing]:
     """Return the firings of a threshold rule, by sliding its window over the counts of the steps.
 
     A firing begins with the last step of its window, because a threshold fires before the window has ended.
+    `straddling` has the sizes of the bursts that no step's window shows, by the start of the step in which they end.
     """
-    # The count of the sliding window changes when a step's matches enter it, and again when they leave it.
-    changes = Counter[int]()
-    for step in steps:
-        changes[step.first_ms // rule.step_ms * rule.step_ms] += step.messages
-        changes[(step.first_ms + rule.window_ms) // rule.step_ms * rule.step_ms] -= step.messages
+    changes = _count_changes(rule, steps)
 
     # Between two changes the count is constant. Collect the periods in which it exceeds the threshold.
     count = 0
-    windows = []
+    windows = [_Burst(step_ms, step_ms + rule.step_ms, {"count": size}) for step_ms, size in straddling.items()]
     for begin_ms, end_ms in pairwise(sorted(changes)):
         count += changes[begin_ms]
         if count > (rule.above or 0):
             windows.append(_Burst(begin_ms, end_ms, {"count": count}))
+    windows.sort(key=lambda window: window.from_ms)
 
     return _of_periods(rule, windows) if rule.reports_each_window else _of_episodes(rule, windows, wait_ms=0)
+
+
+def undecided_steps(rule: Rule, steps: Sequence[StepMatches]) -> Iterator[tuple[int, int]]:
+    """Yield the steps in which only the exact times tell whether a burst ends; see `common.alerts.straddling_bursts`.
+
+    Each comes as its start, and the number of matches in its window and the previous one together.
+    """
+    if not rule.fires_between_steps:
+        return
+    entering = Counter[int]()
+    for step in steps:
+        entering[step.first_ms // rule.step_ms * rule.step_ms] += step.messages
+
+    count = 0
+    for step_ms, change in sorted(_count_changes(rule, steps).items()):
+        total = count + entering[step_ms]
+        if max(count, count + change) <= (rule.above or 0) < total:
+            yield step_ms, total
+        count += change
+
+
+def _count_changes(rule: Rule, steps: Sequence[StepMatches]) -> Counter[int]:
+    """The count of the sliding window changes when a step's matches enter it, and again when they leave it."""
+    changes = Counter[int]()
+    for step in steps:
+        changes[step.first_ms // rule.step_ms * rule.step_ms] += step.messages
+        changes[(step.first_ms + rule.window_ms) // rule.step_ms * rule.step_ms] -= step.messages
+    return changes
 
 
 def of_rows(rule: Rule, rows: Mapping[int, dict[str, Cell]]) -> Iterator[Firing]:

@@ -236,4 +236,4 @@ def _set_latest_window(group: GroupState, window: FiringWindow) -> None:
 
 
 def _matches_of(window: FiringWindow) -> MatchRange:
-    return MatchRange(window.row.messages, window.row.example_ids, *window.span)
+    return MatchRange(window.row.messages, window.row.example_ids, *(window.row.span or window.span))

@@ -6,7 +6,8 @@ busy, so that alerts do not slow down the writers.
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Container, Iterable, Sequence
 from functools import lru_cache, partial
 from typing import NamedTuple
 
@@ -17,6 +18,7 @@ from common.alerts.destinations.web_ui_links import group_query
 from common.alerts.notifications import LINES
 from common.alerts.rules import Group, Rule, RuleKind
 from common.alerts.senders import sender_index
+from common.alerts.straddling_bursts import MatchesAt, exact_times_plan
 from common.analysis.changes.find_changes import ChangeQuestion, find_changes
 from common.analysis.changes.log_queries import LogRequest
 from common.analysis.changes.report_schema import ChangeReport
@@ -50,7 +52,7 @@ from nodes.alerts.conditions import window_prefilter
 from nodes.alerts.conditions.cooperative_yielding import SlicedWork
 from nodes.alerts.conditions.state import GROUPS
 from nodes.alerts.conditions.time_range_sets import Span
-from nodes.alerts.conditions.tracing_rows_to_messages import Row, TracedPlan
+from nodes.alerts.conditions.tracing_rows_to_messages import Row, TracedPlan, group_of_cells
 
 CONCURRENT_TABLES = 2  # so that one slow table does not hold up all rules
 ASSURED_GROUPS = 1_000  # In a table with over GROUPS rows, each sender can still have this many.
@@ -89,6 +91,30 @@ class Tables:
         """Count a rule's matches in `span` by group, and return the largest groups that have more than `above`."""
         rows, *_ = await self._rows(rule, span, _counting(rule, above))
         return {normalised(rule.by, group): row._replace(values=()) for group, row in reversed(rows.items())}
+
+    async def exact_times(self, rule: Rule, span: Span, groups: Container[Group]) -> dict[Group, list[MatchesAt]]:
+        """Return the milliseconds in `span` in which these groups have matches."""
+        from_ms, to_ms = span
+        try:
+            answer = await self._table(rule, span, exact_times_plan(rule.by))
+        except TableLimitError:  # Each half has fewer rows.
+            middle_ms = (from_ms + to_ms) // 2
+            if middle_ms == from_ms:
+                raise
+            earlier = await self.exact_times(rule, (from_ms, middle_ms), groups)
+            later = await self.exact_times(rule, (middle_ms, to_ms), groups)
+            return {group: earlier.get(group, []) + later.get(group, []) for group in earlier | later}
+
+        work = SlicedWork()
+        times = defaultdict[Group, list[MatchesAt]](list)
+
+        def collect() -> None:
+            for _step, *cells, time_ms, messages in work.paced(answer.rows()):
+                if (group := normalised(rule.by, group_of_cells(cells))) in groups:
+                    times[group].append(MatchesAt(time_ms, messages))
+
+        await work.run(collect)
+        return dict(times)
 
     async def computed(self, rule: Rule, span: Span) -> WindowTable:
         """Run a computed rule's own table query over `span`, and return up to GROUPS rows."""

@@ -272,7 +272,7 @@ class Windows(Condition):
             return late_steps
 
         step_ms = self.rule.step_ms
-        windows = {start_ms: self._timing.windows_of((start_ms, start_ms + step_ms)) for start_ms in late_steps}
+        windows = {start_ms: self._timing.deciding_time((start_ms, start_ms + step_ms)) for start_ms in late_steps}
         self._stale_steps.begin_query()  # If a step gets matches during the query, `remove` leaves it stale.
         quiet_windows = await tables.quiet_windows(self.rule, windows.values())
 
@@ -437,15 +437,25 @@ class Windows(Condition):
 
         # Each end covers the windows from the start of the first unfinished burst to the end of the last.
         for group in ended:
-            burst_span = self._timing.windows_of((group.unfinished[0][0], group.unfinished[-1][1]))
-            burst_state_machine.finish_burst(group, MatchRange(sizes[group.group], (), *burst_span))
+            spans = self._burst_spans(group)
+            burst_state_machine.finish_burst(group, MatchRange(sizes[group.group], (), spans[0][0], spans[-1][1]))
+
+    def _burst_spans(self, group: GroupState) -> list[Span]:
+        """Return the times that the windows of a group's ended bursts cover, joined so that no match counts twice."""
+        reported_starts_ms = group.from_ms, group.latest.from_ms if group.latest else 0
+        spans = []
+        for steps in group.unfinished:
+            from_ms, to_ms = self._timing.windows_of(steps)
+            earliest_ms, _ = self._timing.deciding_time(steps)
+            began_between_steps = any(earliest_ms < start_ms < from_ms for start_ms in reported_starts_ms)
+            spans.append((earliest_ms if began_between_steps else from_ms, to_ms))
+        return time_range_sets.joined(spans)
 
     async def _burst_sizes(self, tables: Tables, ended: Sequence[GroupState]) -> Counter[Group]:
         """Return the number of matches in each group's ended bursts. Groups with the same span share one query."""
-        # `unfinished` has the steps of those bursts. Their windows may overlap, so join them to count each match once.
         by_span = defaultdict[Span, list[Group]](list)
         for group in ended:
-            for span in time_range_sets.joined(map(self._timing.windows_of, group.unfinished)):
+            for span in self._burst_spans(group):
                 by_span[span].append(group.group)
         sizes = Counter[Group]()
         for span, groups in by_span.items():

@@ -9,6 +9,7 @@ from common import ids
 from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.notifications import LINES
 from common.alerts.rules import Group, Rule, RuleEntry
+from common.alerts.straddling_bursts import fullest_window
 from common.query.grouping.alert_group_values import normalised
 from nodes.alerts.conditions import time_range_sets
 from nodes.alerts.conditions.log_queries import Tables
@@ -29,6 +30,8 @@ class Threshold(Windows):
     That is safe because a count only grows. The open window is queried again only when the matches since its last query
     could have taken a group over the threshold. That query lists the groups with more than half of the threshold, and
     each other group is assumed to have exactly half.
+
+    A step also fires for a burst whose window ends within it; see `common.alerts.straddling_bursts`.
     """
 
     needs_full_windows = False
@@ -100,7 +103,10 @@ class Threshold(Windows):
         For the open window, it also remembers the counts, which tell later whether it must be queried again.
         """
         # Ask for all groups above half of the threshold, so that `_may_exceed_threshold` knows which ones are close.
-        rows = await tables.counts(self.rule, window, self._threshold // 2)
+        if self.rule.fires_between_steps:
+            rows = await self._fullest_windows(tables, window)
+        else:
+            rows = await tables.counts(self.rule, window, self._threshold // 2)
 
         # Remember the counts if this is the open window.
         if window[0] == self._timing.windows_of(self._open_step)[0]:
@@ -114,9 +120,48 @@ class Threshold(Windows):
         # log for them, but only for the largest few groups, which come last.
         lacking = [group for group, row in exceeding.items() if len(row.ids) < min(row.messages, LINES)]
         for group in [group for group in lacking if not self._is_in_burst(group)][-SEARCHED_GROUPS:]:
-            self._recent_ids[group] = await tables.lines(self.rule, group, window)
+            self._recent_ids[group] = await tables.lines(self.rule, group, exceeding[group].span or window)
             exceeding[group] = self._with_example_ids(group, exceeding[group], window)
         return exceeding
+
+    async def _fullest_windows(self, tables: Tables, window: Span) -> dict[Group, Row]:
+        """Count the matches in the window of a step, or in a fuller one that ends within that step.
+
+        Return at least the groups above half of the threshold. A count above the threshold is exact, and a lower one
+        may be too high. One query is enough unless a group exceeds the threshold in this and the previous window
+        together.
+        """
+        rule, threshold = self.rule, self._threshold
+        from_ms, to_ms = window
+        head = from_ms - rule.step_ms, from_ms
+        tail = head[0] + rule.window_ms, to_ms
+        totals = await tables.counts(rule, (head[0], to_ms), threshold // 2)
+        undecided = {group for group, row in totals.items() if row.messages > threshold}
+        if not undecided:
+            return totals
+
+        # Most of those fire in this window, or have fired in the previous one.
+        rows = {group: row for group, row in totals.items() if group not in undecided}
+        counts = await tables.counts(rule, window, threshold // 2)
+        rows |= {group: row for group, row in counts.items() if group in undecided or row.messages > threshold}
+        undecided -= {group for group, row in counts.items() if row.messages > threshold}
+        if undecided:
+            previous = await tables.counts(rule, (head[0], tail[0]), threshold // 2)
+            undecided -= {group for group, row in previous.items() if row.messages > threshold}
+        if not undecided or tail[0] >= tail[1]:  # An edit may have cut the tail off.
+            return rows
+
+        heads = await tables.exact_times(rule, head, undecided)
+        tails = await tables.exact_times(rule, tail, undecided)
+        for group in undecided:
+            total = totals[group]
+            group_tail = tails.get(group, [])
+            messages, end_ms = fullest_window(heads.get(group, []), group_tail, total.messages, rule.window_ms)
+            # A late match may yet fill a window that ends before the first match of the tail.
+            in_previous_window = min(total.messages - sum(matches.messages for matches in group_tail), threshold)
+            span = end_ms - rule.window_ms, end_ms
+            rows[group] = total._replace(messages=max(messages, in_previous_window), span=span)
+        return rows
 
     async def _evaluate_open_window(self, tables: Tables) -> None:
         """Query the window that has not ended yet, if new matches may have taken a group over the threshold."""
@@ -143,7 +188,7 @@ class Threshold(Windows):
 
     def _with_example_ids(self, group: Group, row: Row, window: Span) -> Row:
         """Add the ids of the group's recent matches in `window` to its row, and keep the newest LINES of them."""
-        from_ms, to_ms = window
+        from_ms, to_ms = row.span or window
         recent_ids = self._recent_ids.get(group, ())
         ids_in_window = (match_id for match_id in recent_ids if from_ms <= ids.time_ms(match_id) < to_ms)
         return row._replace(ids=tuple(sorted({*ids_in_window, *row.ids}))[-LINES:])

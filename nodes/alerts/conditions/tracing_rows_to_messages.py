@@ -23,6 +23,7 @@ from common.query.records.service_and_host import DERIVED
 from common.query.stages.base import Stage
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
+from nodes.alerts.conditions.time_range_sets import Span
 
 QUOTED_MESSAGES = 100  # limit on the messages that one text may quote
 LISTED_VALUES = 100_000  # limit on the values of all groups whose messages are looked up
@@ -39,12 +40,16 @@ _SUBJECTS: dict[str, Subject] = {
 
 
 class Row(NamedTuple):
-    """A group in a table: the number of its matches, the id of the newest one if it has any, and its other columns."""
+    """A group in a table: the number of its matches, the id of the newest one if it has any, and its other columns.
+
+    `span` is set only if the matches lie in another time than the window of the step, as a straddling burst does.
+    """
 
     messages: int
     ids: tuple[str, ...]
     values: Values
     text_sources: TextSources = ()
+    span: Span | None = None
 
     @property
     def last_ms(self) -> int:
@@ -106,7 +111,7 @@ class TracedPlan:
         for cells in answer.rows():
             # Split the row into its group and its values, which are all other columns except the hidden ones.
             cells_by_name = dict(zip(columns, map(_shortened, cells), strict=True))
-            group = _group_of(cells_by_name[name] for name in dimension_names)
+            group = group_of_cells(cells_by_name[name] for name in dimension_names)
             values = {
                 name: cells_by_name[name] for name in columns if name not in dimension_names and not is_internal(name)
             }
@@ -131,7 +136,7 @@ class TracedPlan:
         """Only the groups in the answer to `plan`."""
         columns = list(self.plan.schema().shown)
         places = [columns.index(name) for name in self._schema.dimension_names()]
-        return [_group_of(_shortened(cells[place]) for place in places) for cells in answer.rows()]
+        return [group_of_cells(_shortened(cells[place]) for place in places) for cells in answer.rows()]
 
     def _read_id_query(self, id_query: _IdQuery, answer: Answer) -> _IdsByGroup:
         """Return the ids of the messages that an aggregate such as `values(user)` quotes; None if too many.
@@ -147,7 +152,7 @@ class TracedPlan:
                 return None
             *group_cells, _value, message_id = row
             if message_id:
-                group = _group_of(map(_shortened, group_cells)) if has_rule_groups else _ALL_GROUPS
+                group = group_of_cells(map(_shortened, group_cells)) if has_rule_groups else _ALL_GROUPS
                 ids_by_group[group].append(message_id)
         return ids_by_group
 
@@ -238,7 +243,7 @@ def _shortened(cell: Cell) -> Cell:
     return cell[: group_by_dimensions.COMPUTED_CHARACTERS] if isinstance(cell, str) else cell
 
 
-def _group_of(cells: Iterable[Cell]) -> Group:
+def group_of_cells(cells: Iterable[Cell]) -> Group:
     return tuple(None if cell is None else str(cell) for cell in cells)
 
 

@@ -119,7 +119,8 @@ class WindowTiming:
         A step is the interval between two evaluations, and has one window. With windows of 5 minutes and steps of 1
         minute, each match makes 5 steps stale. Steps before `oldest_ms` are too old to be evaluated again.
         """
-        oldest_ms, reach_ms = self.oldest_ms, self.rule.reach_ms
+        oldest_ms = self.oldest_ms
+        reach_ms = self.rule.reach_ms + self._head_ms
         steps = {self.step_at(tally.first_ms) for tally in tallies}
         self.stale.add(((step_ms, step_ms + reach_ms) for step_ms in steps), oldest_ms)
 
@@ -190,6 +191,11 @@ class WindowTiming:
     def windows_of(self, steps: Span) -> Span:
         """The time that the windows of some steps cover."""
         return steps[0] + self.rule.step_ms - self.rule.window_ms, min(steps[1], self._end_ms)
+
+    def deciding_time(self, steps: Span) -> Span:
+        """The time whose matches decide whether some steps fire. It includes the windows that end within a step."""
+        from_ms, to_ms = self.windows_of(steps)
+        return from_ms - self._head_ms, to_ms
 
     @property
     def oldest_ms(self) -> int:
@@ -281,6 +287,11 @@ class WindowTiming:
         if self._end_ms < ids.HIGHEST_MS:  # the rule was changed, so this condition sees no further matches
             return False
         return self._lateness.may_recur(self._tallied(group), end_ms, self.read_ms)
+
+    @property
+    def _head_ms(self) -> int:
+        """How long before the window of its step a burst may begin."""
+        return self.rule.step_ms if self.rule.fires_between_steps else 0
 
     @property
     def _settle_ms(self) -> int:

@@ -150,10 +150,35 @@ def test_a_limit_for_each_service_applies_in_each_window_and_takes_no_scan_of_it
 
 
 def test_a_window_that_is_no_multiple_of_its_step_has_only_its_own_matches(system):
-    system.store([match(5 * MINUTE - 10 * SECOND), match(5 * MINUTE - 40 * SECOND), match(4 * MINUTE)])
+    system.store([match(5 * MINUTE - 10 * SECOND), match(5 * MINUTE - 40 * SECOND), match(3 * MINUTE + 20 * SECOND)])
 
     assert previewed(system, above=1, window="90s", every="1m").notifications == 1
     assert previewed(system, above=2, window="90s", every="1m").notifications == 0
+
+
+def store_bursts(system, **spans_ms):
+    """Store 11 matches of each host. The first comes half a second before a step."""
+    ages = {host: [5 * MINUTE + 500 - span * number // 10 for number in range(11)] for host, span in spans_ms.items()}
+    system.store([match(age_ms, host=host) for host in ages for age_ms in ages[host]])
+
+
+def test_a_burst_within_its_window_is_previewed_wherever_the_steps_fall(system):
+    store_bursts(system, within=19_999, beyond=20_000)
+
+    [firing] = previewed(system, above=10, window="20s", by="host").firings
+
+    assert firing.group == {"host": "within"}
+    assert firing.values == {"count": 11}
+
+
+def test_a_preview_says_so_if_it_cannot_read_the_exact_times(system, monkeypatch):
+    store_bursts(system, within=19_000)
+    monkeypatch.setattr(preview, "MOST_ROWS", 12)
+
+    answer = previewed(system, above=10, window="20s")
+
+    assert answer.is_approximate
+    assert "may miss bursts" in answer.warning
 
 
 def test_an_absence_is_found_between_matches_of_different_ranges(system):

@@ -35,25 +35,25 @@ def test_a_group_is_not_absent_before_its_first_match_but_a_whole_rule_is():
 
 
 def test_a_threshold_must_be_exceeded_and_resolves_after_a_quiet_window_and_the_delay():
-    fired = preview_firings.of_threshold(rule(above=2, window_ms=10, delay_ms=3), [at(1, 2), at(25, 3)])
+    fired = preview_firings.of_threshold(rule(above=2, window_ms=10, delay_ms=3), [at(1, 2), at(25, 3)], {})
     assert [Firing(25, 43, {"count": 3}, [{"count": 3}])] == [*fired]
 
 
 def test_a_threshold_is_repeated_once_in_each_further_period():
     steps = [at(time_ms, 3) for time_ms in (5, 10, 15, 20, 25)]
-    assert [5, 15, 25] == starts(preview_firings.of_threshold(rule(above=2, window_ms=10), steps))
+    assert [5, 15, 25] == starts(preview_firings.of_threshold(rule(above=2, window_ms=10), steps, {}))
 
 
 def test_a_sliding_window_adds_its_steps_and_forgets_earlier_ones():
     sliding = rule(above=2, window_ms=20, every_ms=10)
-    assert [10] == starts(preview_firings.of_threshold(sliding, [at(1, 2), at(11, 1)]))
-    assert [] == starts(preview_firings.of_threshold(sliding, [at(1, 2), at(21, 1)]))
+    assert [10] == starts(preview_firings.of_threshold(sliding, [at(1, 2), at(11, 1)], {}))
+    assert [] == starts(preview_firings.of_threshold(sliding, [at(1, 2), at(21, 1)], {}))
 
 
 def test_a_rule_with_for_fires_when_it_has_lasted_with_the_values_of_that_window():
     lasting = rule(above=0, window_ms=10, every_ms=10, for_ms=20)
-    assert [] == starts(preview_firings.of_threshold(lasting, [at(0), at(10)]))
-    [firing] = preview_firings.of_threshold(lasting, [at(0), at(10), at(20, 7), at(30)])
+    assert [] == starts(preview_firings.of_threshold(lasting, [at(0), at(10)], {}))
+    [firing] = preview_firings.of_threshold(lasting, [at(0), at(10), at(20, 7), at(30)], {})
     assert Firing(20, 70, {"count": 7}) == firing._replace(windows=())
 
 
@@ -79,7 +79,7 @@ def test_an_absence_that_began_before_the_preview_starts_with_it():
 
 def test_a_rule_with_for_fires_in_the_middle_of_a_long_window():
     lasting = rule(above=0, window_ms=50, every_ms=10, for_ms=20)
-    assert [20] == starts(preview_firings.of_threshold(lasting, [at(0)]))
+    assert [20] == starts(preview_firings.of_threshold(lasting, [at(0)], {}))
 
 
 def test_a_firing_at_the_end_of_a_cooldown_joins_the_notification_of_that_moment():
@@ -93,4 +93,4 @@ def test_a_rule_with_groups_but_no_match_at_all_is_absent():
 
 
 def test_overlapping_windows_above_the_threshold_are_one_firing():
-    assert [0] == starts(preview_firings.of_threshold(rule(above=0, window_ms=20, every_ms=10), [at(1), at(11)]))
+    assert [0] == starts(preview_firings.of_threshold(rule(above=0, window_ms=20, every_ms=10), [at(1), at(11)], {}))

@@ -3,6 +3,9 @@
 import msgspec
 import pytest
 
+from common.alerts.straddling_bursts import exact_times_plan
+from common.errors import TableLimitError
+from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.state_encoding import state_to_continue
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import SECOND, START, condition
@@ -15,7 +18,7 @@ FIRING, RESOLVED = "firing", "resolved"
 CASES = {
     "a flood of three periods": (dict.fromkeys(range(10, 40), 3), None, [FIRING, FIRING, FIRING, RESOLVED]),
     "two blips": ({13: 30, 45: 30}, None, [FIRING, RESOLVED, FIRING, RESOLVED]),
-    "too few": (dict.fromkeys(range(10, 40), 1), None, []),
+    "too few": (dict.fromkeys(range(10, 22), 1), None, []),
     "a blip with for": ({18: 30, 19: 30}, "5s", []),
     "a flood with for": (dict.fromkeys(range(10, 40), 3), "5s", [FIRING, RESOLVED]),
 }
@@ -103,3 +106,73 @@ async def test_an_upgrade_does_not_shorten_an_incident_that_waits_for_its_durati
     flood = dict.fromkeys(range(10, until_s), 12)
 
     assert await notifications(flood, handover=upgrade, at_s=23, lasting="20s") == expected
+
+
+def spread(first_ms, span_ms, count=11):
+    return [START + first_ms + span_ms * number // (count - 1) for number in range(count)]
+
+
+async def sent_for(times_ms, *, arrives_s=None, **options):
+    """Post each match at its time, or at the second that `arrives_s` has for its index."""
+    run = Evaluation("boom", above=10, window="20s", **options)
+    for second in range(0, 84, 2):
+        for index, time_ms in enumerate(times_ms):
+            if second == (arrives_s or {}).get(index, (time_ms - START) // (2 * SECOND) * 2):
+                run.post(time_ms)
+        await run.at(START + second * SECOND + 1_999)
+    return run
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(
+    ("first_ms", "span_ms", "options"),
+    [
+        (1_500, 19_000, {}),
+        (1_500, 19_999, {"by": "host"}),
+        (1_999, 18_002, {}),
+        (4_500, 19_000, {"every": "5s"}),
+        (3_500, 19_000, {"every": "3s"}),
+        (1_500, 19_000, {"arrives_s": {0: 22}}),
+        (1_500, 19_000, {"arrives_s": dict.fromkeys(range(11), 40)}),
+    ],
+)
+@in_virtual_time
+async def test_a_burst_within_its_window_fires_wherever_the_steps_fall(first_ms, span_ms, options):
+    times_ms = spread(first_ms, span_ms)
+
+    firing, resolved = (await sent_for(times_ms, **options)).sent
+
+    assert firing.count == 11
+    assert firing.from_ms <= times_ms[0]
+    assert firing.to_ms > times_ms[-1]
+    assert resolved.count == 11
+
+
+@pytest.mark.parametrize("span_ms", [20_000, 20_400])
+@in_virtual_time
+async def test_matches_that_only_just_miss_the_window_do_not_fire(span_ms):
+    assert (await sent_for(spread(1_500, span_ms))).sent == []
+
+
+@pytest.mark.parametrize(("count", "span_ms"), [(10, 19_000), (11, 17_000)])
+@in_virtual_time
+async def test_exact_times_are_not_read_if_the_steps_decide(monkeypatch, count, span_ms):
+    monkeypatch.delattr(Tables, "exact_times")
+
+    run = await sent_for(spread(1_500, span_ms, count))
+
+    assert bool(run.sent) == (count > 10)
+
+
+@in_virtual_time
+async def test_exact_times_that_do_not_fit_one_table_are_read_in_parts(monkeypatch):
+    table = Tables._table
+
+    async def limited(tables, rule, span, plan):
+        if plan == exact_times_plan(rule.by) and span[1] - span[0] > SECOND:
+            raise TableLimitError("too many rows")
+        return await table(tables, rule, span, plan)
+
+    monkeypatch.setattr(Tables, "_table", limited)
+
+    assert [notification.count for notification in (await sent_for(spread(1_500, 19_000))).sent] == [11, 11]

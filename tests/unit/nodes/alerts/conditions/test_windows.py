@@ -166,6 +166,7 @@ async def test_a_late_burst_that_takes_several_queries_is_reported_once_with_all
     rule.post(START)
 
     assert [] == await rule.at(START + 40 * SECOND)
+    assert [] == await rule.at(START + 45 * SECOND)
     assert ["firing", "resolved"] == await rule.at(START + 50 * SECOND)
     assert 3 == rule.sent[-1].count
 
