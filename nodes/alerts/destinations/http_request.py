@@ -3,6 +3,7 @@
 import contextlib
 import json
 import logging
+import re
 import ssl
 import time
 from collections.abc import Iterator, Mapping
@@ -30,6 +31,10 @@ _REASON_KEYS = (
     "parameters",
     "migrate_to_chat_id",
 )
+
+# Before version 8, Discord's API gives `retry_after` and `Retry-After` in whole milliseconds. The URLs that its app
+# hands out name no version, and then get version 6. A number with a decimal point is always in seconds.
+_EARLY_DISCORD_API = re.compile(r"/api/(?:v[1-7]/)?webhooks/")
 
 logging.getLogger("urllib3.connection").disabled = True  # it logs the URL if a response has a malformed header
 
@@ -79,10 +84,11 @@ def request(
                 sock.settimeout(REASON_S)
                 answer = response.read(REASON_BYTES)
             retry_after = response.headers.get("Retry-After", "")
-            return _refusal(response.status, retry_after, answer.decode(errors="replace"), date_s or time.time())
+            text = answer.decode(errors="replace")
+            return _refusal(response.status, retry_after, text, date_s or time.time(), parts.path)
 
 
-def _refusal(status: int, retry_after: str, body: str, now_s: float) -> Response:
+def _refusal(status: int, retry_after: str, body: str, now_s: float, path: str) -> Response:
     """Describe an error response: its status, the reason in its body, and how long to wait before a retry."""
     try:
         document = json.loads(body)
@@ -91,6 +97,8 @@ def _refusal(status: int, retry_after: str, body: str, now_s: float) -> Response
         # Plain text is the reason as it is. A web page or truncated JSON would only be noise.
         document, reason = None, "" if body.lstrip().startswith(("<", "{")) else body
     match document:
+        case {"retry_after": int(milliseconds)} if _EARLY_DISCORD_API.search(path):
+            retry_after = f"{milliseconds}e-3"  # A division would overflow for a huge number.
         case {"retry_after": seconds} | {"parameters": {"retry_after": seconds}}:  # Discord and Telegram say it here
             retry_after = str(seconds)
     text = f"the destination answered {status} {responses.get(status, '')}".strip()

@@ -792,3 +792,16 @@ def test_computed_numbers_are_shown_with_their_significant_digits():
     computed = content._replace(notification=replace(content.notification, values=values))
 
     assert "rate=0.0001235 p99=1234.568" in headline([computed])
+
+
+@pytest.mark.parametrize(
+    ("api", "retry_after", "wait_s"),
+    [("api", "1500", 1.5), ("api/v6", "43000", 43), ("api", "2.0", 2), ("api/v8", "3", 3), ("api/v10", "64.57", 64.57)],
+)
+def test_the_unit_of_discords_pause_depends_on_the_version_of_its_api(receiver, api, retry_after, wait_s):
+    receiver.status, receiver.headers = 429, {"Retry-After": retry_after}
+    receiver.body = f'{{"message": "You are being rate limited.", "retry_after": {retry_after}}}'.encode()
+
+    error = failure_of(destinations_of({"kind": "discord", "url": f"{receiver.url}/{api}/webhooks/1/{PRIVATE}"}))
+
+    assert error.retry_after_s == wait_s
