@@ -146,7 +146,7 @@ def _warn_if_not_configured(token_file: Path, topics: Sequence[str], path: Path,
 @config_option
 def list_tokens(folder: Path | None, path: Path, *, data: Path | None = None, cluster: bool = False) -> None:
     """Show all tokens: those that were added to the cluster, and those in the token files of its hosts."""
-    answer = _ask_cluster(Client.tokens, folder, path, data, cluster=cluster)
+    answer = _ask_cluster(Client.tokens, folder, path, data, cluster=cluster, only_reads=True)
     if isinstance(answer, dict):
         notify("warning", answer.get("warning", ""))
         if hosts := ", ".join(answer.get("unconfirmed", ())):
@@ -251,12 +251,19 @@ def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str]
 
 
 def _ask_cluster(
-    request: Callable[[Client], dict[str, Any]], folder: Path | None, path: Path, data: Path | None, *, cluster: bool
+    request: Callable[[Client], dict[str, Any]],
+    folder: Path | None,
+    path: Path,
+    data: Path | None,
+    *,
+    cluster: bool,
+    only_reads: bool = False,
 ) -> dict[str, Any] | str:
     """Send a request to a running host, and return its response, or else the reason to use the token file instead.
 
     The other arguments are `--secrets`, `--config`, `--data` and `--cluster`. With `--cluster` or `--url`, the user
-    means a server, so its errors are raised.
+    means a server, so its errors are raised. A change also fails if a running host does not answer, because that host
+    may use another token file, and may yet carry the request out.
     """
     context = click.get_current_context()
     # `connection_options` stores a `--url` that follows the command's name in `meta`, not in a parameter.
@@ -272,8 +279,13 @@ def _ask_cluster(
         return "--secrets selects a file" if folder else "no running host was found"
     try:
         response = request(_client())
-    except UnavailableError:
-        return "the cluster does not answer"
+    except UnavailableError as error:
+        if only_reads or _is_host_stopped(context, error):
+            return "the cluster does not answer"
+        raise FatalError(
+            f"the cluster did not confirm the change, and no token file was changed: {error}. When it answers again, "
+            f"see with `{PROGRAM} tokens list` whether it has made the change"
+        ) from error
     except RefusedError as error:
         if error.status in _NO_ACCESS:
             return "the command has no admin token"
@@ -281,6 +293,13 @@ def _ask_cluster(
             raise
         response = {"warning": NO_TOKENS}
     return NO_TOKENS if NO_TOKENS in response.get("warning", "") else response
+
+
+def _is_host_stopped(context: click.Context, error: UnavailableError) -> bool:
+    """True if nothing listens at the host's address, and no host is starting in the selected data folder."""
+    data = context.meta.get(f"{PROGRAM}.data")
+    is_starting = bool(data) and data_folder_lookup.is_running(expanded(data))
+    return isinstance(error.__cause__, ConnectionRefusedError) and not is_starting
 
 
 def _select_running_host(context: click.Context, path: Path, data: Path | None) -> bool:

@@ -5,16 +5,22 @@ import json
 import os
 import stat
 import tomllib
+from unittest.mock import Mock
 
+import pytest
 import urllib3
 from click.testing import CliRunner
 
 from common.client import token_cache_file
+from common.config import data_folder_lookup
 from common.errors import FatalError
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
+from scripts.client import Client
 from scripts.command_line import program
 from scripts.command_line.admin import tokens
+from scripts.command_line.commands.shared_options import Terminal
 from scripts.launcher.free_ports import write_config
+from scripts.shared import data_folder_selection
 from tests.unit.scripts.fakes import run_scripted
 
 
@@ -177,3 +183,42 @@ def test_a_token_of_the_cluster_is_listed_but_not_removed_without_a_host(tmp_pat
 
     assert "was not removed" in run("remove", "ci", config=config)[1]
     assert ["file", "cluster"] == [line.split("\t")[3] for line in run("list", config=config)[1].splitlines()[1:]]
+
+
+def refused_connection():
+    error = urllib3.exceptions.NewConnectionError(None, "refused")
+    error.__cause__ = ConnectionRefusedError()
+    return error
+
+
+def run_at_failing_host(monkeypatch, tmp_path, failure, *arguments):
+    """Run a command whose requests all fail, beside a token file that has the token `old`."""
+    (config := tmp_path / "config.toml").write_text('[security]\ntokens = "tokens.toml"\n')
+    tokens.append(tmp_path / "tokens.toml", "old", [Scope.READ])
+    monkeypatch.setattr(urllib3.PoolManager, "request", Mock(side_effect=failure))
+    terminal = Terminal(lambda _retry_s: Client("http://127.0.0.1:1", retry_s=0), "table")
+    ended = CliRunner().invoke(tokens.main, [*arguments, "--config", str(config)], obj=terminal)
+    return ended, [token.name for token in Tokens(tmp_path / "tokens.toml").current()]
+
+
+@pytest.mark.parametrize("arguments", [("add", "ci", "--scope", "read"), ("remove", "old")])
+def test_a_change_fails_after_a_timeout_and_leaves_the_file_alone(monkeypatch, tmp_path, arguments):
+    timeout = urllib3.exceptions.ReadTimeoutError(None, "/", "timed out")
+
+    ended, names = run_at_failing_host(monkeypatch, tmp_path, timeout, *arguments)
+
+    assert "no answer within the timeout" in str(ended.exception)
+    assert ended.stdout == ""
+    assert names == ["old"]
+
+
+@pytest.mark.parametrize(("is_starting", "expected"), [(False, ["old", "ci"]), (True, ["old"])])
+def test_a_token_goes_into_the_file_only_if_the_host_is_stopped(monkeypatch, tmp_path, is_starting, expected):
+    monkeypatch.setattr(data_folder_lookup, "folders_of", lambda *_: [tmp_path / "data"])
+    monkeypatch.setattr(data_folder_lookup, "is_running", lambda _folder: is_starting)
+    monkeypatch.setattr(data_folder_selection, "has_tokens_of", lambda *_: True)
+
+    ended, names = run_at_failing_host(monkeypatch, tmp_path, refused_connection(), "add", "ci", "--scope", "read")
+
+    assert bool(ended.exit_code) == is_starting
+    assert names == expected
