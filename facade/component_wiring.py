@@ -41,7 +41,7 @@ from facade.auth.sign_outs import SignOuts
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
 from facade.client.declined_item_counts import SAVE_S, DeclinedCounts
-from facade.feature_wiring import ROUTES, AllServices, adapter_states, status_parts
+from facade.feature_wiring import ROUTES, AllServices, adapter_states, start_background_work, status_parts
 from facade.greenlet_scheduler import Event, Scheduler
 from facade.ingest.api.http_upload_adapter import SinkIntake
 from facade.ingest.encoding.message_maker import MessageMaker
@@ -124,8 +124,7 @@ class Assembly:
         folder = path.parent / settings.storage.directory if path else None
         _ensure_temporary_folder(folder)
         states = adapter_states(client, settings, folder)
-        for state in states.values():
-            state.start(stop)
+        start_background_work(client, states.values(), stop)
         link_tokens = None if settings.authenticates_clients else _tokens_of_link(is_for_owner_only=is_for_owner_only)
         tokens = tokens or link_tokens
         cluster_tokens, ended_sign_ins = (

@@ -4,6 +4,7 @@ Routing, permissions, load exemptions, metrics and the OpenAPI document are deri
 in the `routes.py` of its feature, and needs no change here. A new protocol needs one `_adapter` line.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
@@ -24,7 +25,9 @@ from facade.client.client import Client
 from facade.error_tracking.marks.routes import MARK_ROUTES
 from facade.error_tracking.migrations.corrected_kinds import CorrectedKinds
 from facade.error_tracking.notes.routes import NOTE_ROUTES
+from facade.error_tracking.notes.storage import keep_erasing_earlier_versions
 from facade.error_tracking.routes import ERROR_ROUTES
+from facade.greenlet_scheduler import Event
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.routes import INGEST_ROUTES, POST_MESSAGES
 from facade.invitations.handler_dependencies import InvitationServices
@@ -86,6 +89,13 @@ class AllServices(InvitationServices, IngestServices, AlertServices, QueryServic
 def adapter_states(client: Client, settings: Config, folder: Path | None) -> dict[type[AdapterState], AdapterState]:
     """Create what the adapters keep in one facade."""
     return {kind: kind.create(client, settings, folder) for adapter in ADAPTERS for kind in adapter.state}
+
+
+def start_background_work(client: Client, states: Iterable[AdapterState], stop: Event) -> None:
+    """Start what the features and the adapters do without a request, until `stop` is set."""
+    for state in states:
+        state.start(stop)
+    keep_erasing_earlier_versions(client, stop)
 
 
 def status_parts(client: Client) -> list[StatusPart]:

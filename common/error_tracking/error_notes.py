@@ -50,7 +50,7 @@ class NoteEntry(Struct, frozen=True, tag="note"):
         return topics is None or stored_name(self.topic) in topics
 
 
-# The handlers compact this topic whenever it has an outdated text, and not only when it has grown.
+# The facades compact this topic whenever it has an outdated text, and not only when it has grown.
 ERROR_NOTES = ObjectKind("_error_notes", NoteEntry, is_tombstone=lambda entry: not entry.note, writers_compact=False)
 
 

@@ -64,7 +64,7 @@ def post_note(services: QueryServices, request: falcon.Request, response: falcon
         log.info("note stored", note=note.id, client=context.client)
     try:
         storage.erase_earlier_versions(client, context.timing)
-    except ServiceError as error:  # The note is stored, and the next change of any note tries again.
+    except ServiceError as error:  # The note is stored, and the background check tries again.
         log.warning("earlier versions of notes were not erased", reason=error)
     json_body.answer(response, NoteList(presented_notes(notes)))
 

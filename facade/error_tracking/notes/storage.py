@@ -1,21 +1,26 @@
 """Reads and changes the notes on errors on behalf of a request. The functions raise ServiceError if no node answers.
 
 A note may have a name or a secret that was pasted by mistake. So its earlier versions do not wait for the topic to
-grow: each change compacts them away, after which the nodes remove their bytes.
+grow: each change compacts them away, after which the nodes remove their bytes. The other side of a network split may
+have copied such a version meanwhile, and its copy arrives without any request. So each facade also looks regularly.
 """
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 from common.client.replicated_objects import ObjectTable
 from common.error_tracking.error_notes import ERROR_NOTES, NoteEntry, StoredNote, notes_in
+from common.errors import ServiceError
 from common.protocol.log_message import Message
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.client.client import Client
 from facade.client.followed_topics import FollowedTopics
+from facade.greenlet_scheduler import Event
 
 # A compaction can copy a note just after another request has deleted it. So each request looks again afterwards.
 COMPACTIONS = 4
+CHECK_S = 15.0  # Each look costs one small request, unless notes have changed.
 
 
 class _NoteTable(ObjectTable[NoteEntry]):
@@ -54,6 +59,16 @@ def erase_earlier_versions(client: Client, timing: Timing) -> set[str]:
             return set()
         replicated_objects.compact(client, ERROR_NOTES)
     return ids_with_earlier_versions(client, timing)
+
+
+def keep_erasing_earlier_versions(client: Client, stop: Event) -> None:
+    """Remove in the background the texts that come back after a split, or that a failed request has left."""
+
+    def erase() -> None:
+        with suppress(ServiceError):  # The next round tries again.
+            erase_earlier_versions(client, Timing())
+
+    client.scheduler.repeat(CHECK_S, erase, stop)
 
 
 def ids_with_earlier_versions(client: Client, timing: Timing) -> set[str]:

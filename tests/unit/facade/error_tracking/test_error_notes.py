@@ -11,9 +11,12 @@ from common.protocol.log_message import Message, canonical
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
 from facade.client import replicated_objects
-from facade.error_tracking.notes import handlers
+from facade.error_tracking.notes import handlers, storage
+from facade.feature_wiring import start_background_work
+from facade.greenlet_scheduler import Event
 from scripts.command_line.admin import tokens
 from tests.support.stored_objects import texts_in
+from tests.support.waiting import eventually
 
 
 def fail(system, text="disk full", topic="", service="shop"):
@@ -123,6 +126,26 @@ def test_a_copy_that_a_concurrent_compaction_has_made_is_erased_too(system, http
     monkeypatch.setattr(replicated_objects, "compact", compact_and_copy)
     assert 204 == http.simulate_delete(f"/v1/notes/{note['id']}").status_code
     assert "secret" not in stored()
+
+
+def test_a_copy_from_the_other_side_of_a_split_is_erased_without_any_request(system, http, stored, monkeypatch):
+    monkeypatch.setattr(storage, "CHECK_S", 0.01)
+    [note] = write(http, "secret").json["notes"]
+    copy = Message(ids.new_id(), stored(), topic=ERROR_NOTES.topic)
+    write(http, "other note", "no mta")
+    http.simulate_delete(f"/v1/notes/{note['id']}")
+    system.store([copy])
+    assert "secret" in stored()
+
+    scheduler = system.client.scheduler
+    stop = Event(scheduler)
+    start_background_work(system.client, (), stop)
+    try:
+        eventually(lambda: stop.wait(0.01) or "secret" not in stored())
+    finally:
+        stop.set()
+
+    assert "other note" in stored()
 
 
 def test_saving_a_new_note_does_not_read_the_others_again(http, monkeypatch):
