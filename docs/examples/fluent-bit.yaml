@@ -14,6 +14,7 @@ pipeline:
       path_key: file
       read_from_head: true # also the lines that a file had before the first start
       buffer_max_size: 1M # by default, a line of over 32 kB ends the reading of its file
+      truncate_long_lines: true # keeps the start of a longer line; needs version 4.2
       skip_long_lines: true
       db: /var/lib/fluent-bit/app.db # remembers how far each file was read
       storage.type: filesystem # lines that are read but not yet sent survive a restart
@@ -23,8 +24,9 @@ pipeline:
       match: "*"
       host: 127.0.0.1
       port: 5000
-      uri: /v1/ingest
+      uri: /v1/ingest # add ?tz=Europe/Berlin if the files have local times without an offset
       format: json
+      json_date_key: false # omits the time of reading; remove this if a parser takes the time out of the line
       compress: gzip
       retry_limit: no_limits # by default 1; 408, 429 and 5xx are sent again, but not another 4xx
       storage.total_limit_size: 1G # beyond it, the oldest lines are dropped

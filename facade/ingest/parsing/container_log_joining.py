@@ -2,7 +2,7 @@
 
 Each line arrives as an object with its own time, such as `{"log": "...", "stream": "stderr", "time": "..."}`. A runtime
 splits a long line into *pieces*, and a stack trace is an *entry* of several lines. This module joins both, with the
-help of `multiline_joiner`.
+help of `multiline_joiner`. The lines that Vector has read from a file are joined in the same way.
 """
 
 import re
@@ -133,7 +133,7 @@ class ContainerLines:
         if set(map(type, values)) != {dict} or self._joiner.has_pieces:
             return 0
         names = set[str]().union(*values)
-        if names.isdisjoint(("log", "logtag")):  # these are not container lines
+        if names.isdisjoint(("log", "logtag")) and not ("source_type" in names and any(map(_is_from_vector, values))):
             return len(values)
 
         # Give up unless every value has only `log` as its text, and no line format says how records begin.
@@ -194,8 +194,13 @@ class ContainerLines:
 def _text_name(line: Line) -> str:
     """Fluent Bit's parser for CRI calls the text `message`. Beside a message, `log` is an ordinary field."""
     if "message" in line or "msg" in line:
-        return "message" if "logtag" in line and "log" not in line else ""
+        return "message" if ("logtag" in line or _is_from_vector(line)) and "log" not in line else ""
     return "log"
+
+
+def _is_from_vector(line: Line) -> bool:
+    """True for a line of Vector's file source. With a `timestamp`, it is a record by itself, like any dated object."""
+    return line.get("source_type") == "file" and "timestamp" not in line
 
 
 def _is_piece(line: Line, text: str) -> bool:

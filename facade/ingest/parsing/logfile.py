@@ -41,7 +41,9 @@ from facade.ingest.record_types import SHORTEST_BATCH, Dated, DecodedBatch, Item
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
 # A time among the first members of an object, before any nested one.
 _TIME_MEMBER = re.compile(r'\[?\{[^{}]{0,256}?"(?:time|@?timestamp|ts)": ?"([^"]{1,64})"')
-_CONTAINER_JSON_STARTS = ('{"log":"', '{"date":')  # how Docker and Fluent Bit start the JSON around a container's line
+# How Docker, Fluent Bit and Vector start the JSON around a line.
+_CONTAINER_JSON_STARTS = ('{"log":"', '{"date":', '{"file":')
+_VECTOR_FILE_SOURCE = re.compile(r'"source_type": ?"file"(?!, ?"timestamp")')  # Vector sorts the members.
 _JSON, _CONTAINER_JSON, _CRI = "JSON", "wrapped in JSON", "CRI"  # the formats of lines that are taken together
 _SYNTAX_BY_START = {'{"': _JSON, "20": _CRI}
 _first_two_characters = itemgetter(slice(2))
@@ -555,6 +557,8 @@ def _is_dated_text(entry: LogEntry) -> bool:
 
 
 def _is_container_json(line: str) -> bool:
-    """True if a line that starts like one of _CONTAINER_JSON_STARTS has the line of a container."""
+    """True if a line that starts like one of _CONTAINER_JSON_STARTS has the line of a container, or one from Vector."""
+    if line.startswith('{"file":'):
+        return bool(_VECTOR_FILE_SOURCE.search(line)) and " std" not in line[20:40]
     # `_take_plain_entries` tries a line with ` std` at this place only as CRI. The path for batches must agree.
     return ('"log":"' in line or '"logtag":"' in line) and " std" not in line[20:40]

@@ -43,15 +43,15 @@ def send(cluster, uri, content_type, body):
 
 
 def test_vector_ships_events(embedded_cluster):
-    """Lines of JSON, each with the line in `message` and the time in `timestamp`."""
+    """An array of events, each with its line in `message`. A source that knows the true time adds `timestamp`."""
     sink = yaml.safe_load((EXAMPLES / "vector.yaml").read_text())["sinks"]["threefold"]
     assert "http" == sink["type"]
     assert "json" == sink["encoding"]["codec"]
-    assert "newline_delimited" == sink["framing"]["method"]
+    assert "framing" not in sink
     assert "gzip" == sink["compression"]
     event = {"file": "/var/log/app/a", "host": "h", "message": "a vector line", "timestamp": "2026-11-24T08:00:00.123Z"}
     uri = sink["uri"].partition("5000")[2]
-    send(embedded_cluster, uri, "application/x-ndjson", json.dumps(event).encode() + b"\n")
+    send(embedded_cluster, uri, "application/json", json.dumps([event]).encode())
 
     (stored,) = found(embedded_cluster, contains="vector line")
     assert "2026-11-24T08:00:00.123Z" == stored["time"]

@@ -154,6 +154,7 @@ def test_the_manuals_rsyslog_sends_each_text_as_it_was_logged(url, text, tmp_pat
     (snippet,) = manual.blocks("docs/reference/shippers.md", "## rsyslog", "text")
     traditional = f"<11>{TIME} web-1 shop[7]: "
     logged = {f"{text} a": traditional, f"  {text} b": traditional, f"{text} c": f"<11>1 {TIME} web-1 shop 7 - - "}
+    logged[f"{text} {'long ' * 4_000}end"] = traditional
     port_file = tmp_path / "port"
     (tmp_path / "conf").write_text(f"""
         global(workDirectory="{tmp_path}")
@@ -209,3 +210,22 @@ def test_syslog_ng(url, text, options, fields, time, tmp_path):
     state = [f"--{name}={tmp_path / name}" for name in ("persist-file", "pidfile", "control")]
     with daemon("syslog-ng", "-F", "--no-caps", "-f", tmp_path / "conf", "--module-path", module.parent, *state):
         assert_arrives(url, text, fields, time)
+
+
+@pytest.mark.needs("shippers/usr/sbin/syslog-ng")
+def test_the_manuals_syslog_ng_keeps_the_end_of_a_long_line(url, text, tmp_path):
+    (snippet,) = manual.blocks("docs/reference/shippers.md", "## syslog-ng", "text")
+    (tmp_path / "in.log").write_text(f"<11>{TIME} web-1 shop[7]: {'long ' * 20_000}{text}\n")
+    (tmp_path / "conf").write_text(f"""@version: 3.38
+        {snippet.replace("http://localhost:5000", url)}
+        log {{ source {{ file("{tmp_path}/in.log"); }}; destination(threefold); }};
+    """)
+    (module,) = SHIPPERS.glob("usr/lib/syslog-ng/*/libhttp.so")
+    state = [f"--{name}={tmp_path / name}" for name in ("persist-file", "pidfile", "control")]
+    with (
+        daemon("syslog-ng", "-F", "--no-caps", "-f", tmp_path / "conf", "--module-path", module.parent, *state),
+        Client(url) as api,
+    ):
+        [last_part] = eventually(lambda: list(api.find({"contains": text})))
+
+    assert last_part["fields"]["threefold.part"] == "2/2"
