@@ -7,6 +7,7 @@ import msgspec
 
 from common.errors import RequestError, TooLargeError, without_pattern
 from facade.api.health_and_status import NO_STORE
+from facade.json_nesting import check_nesting
 
 BODY_BYTES = 65_536
 
@@ -22,8 +23,8 @@ def decode(request: falcon.Request, body_type: type[Body], example: str) -> Body
     if len(data := request.bounded_stream.read(BODY_BYTES + 1)) > BODY_BYTES:
         raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
     try:
-        return msgspec.json.decode(data, type=body_type)
-    except (ValueError, RecursionError) as error:
+        return msgspec.json.decode(check_nesting(data), type=body_type)
+    except ValueError as error:
         fields = msgspec.structs.fields(body_type)  # type: ignore[arg-type]
         members = ", ".join(field.encode_name for field in fields)
         raise RequestError(f"{without_pattern(error)[:200]}; known: {members}, as in {example}") from error

@@ -27,6 +27,7 @@ from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint, has_long
 from facade.ingest.duplicate_json_keys import object_of
 from facade.ingest.encoding.fields import encode_spelled_lines
 from facade.ingest.record_types import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
+from facade.json_nesting import MAX_NESTING, check_nesting, is_too_deep, nesting_error
 
 Raw = bytes | memoryview  # JSON that is not decoded yet
 
@@ -100,8 +101,9 @@ class JsonDialect:
         data = raw if type(raw) is bytes else bytes(raw)
         if len(values := self._decode_fast(data)) == 1:
             return values[0]
+        _check_value_count(check_nesting(data))
         try:
-            return self._decoder.decode(self._as_text(_check_value_count(data)))
+            return self._decoder.decode(self._as_text(data))
         except _ERRORS as error:
             raise _invalid(error) from error
 
@@ -177,7 +179,7 @@ class JsonDialect:
         Both are empty if the slow decoder is needed. The second encoding shows whether msgspec has lost anything.
         """
         try:
-            values = _decode_lines(data) if len(data) < SAFE_BYTES else []
+            values = _decode_lines(data) if len(data) < SAFE_BYTES and not is_too_deep(data) else []
             encoded = encode_spelled_lines(values)
         except _ERRORS:
             return [], b""
@@ -186,7 +188,8 @@ class JsonDialect:
     def _decode_slowly(self, data: bytes) -> Iterator[Any]:
         """Decode concatenated values with the slow decoder. After an error, yield it as the last item and stop."""
         try:
-            text = self._as_text(_check_value_count(data))
+            _check_value_count(check_nesting(data))
+            text = self._as_text(data)
             first_character = _VISIBLE_TEXT.search(text)
             start = first_character.start() if first_character else 0  # Decoding a blank text gives an error.
             while True:
@@ -196,7 +199,7 @@ class JsonDialect:
                 if not next_character:
                     return
                 start = next_character.start()
-        except TooLargeError as error:
+        except RequestError as error:
             yield error
         except _ERRORS as error:
             yield _invalid(error)
@@ -472,7 +475,7 @@ def _element_spans(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
     """The start and the end of each member of an object, or of each item of one or more consecutive arrays.
 
     `brackets` is b"{}" or b"[]". Only the nesting is followed, so the parts themselves may be invalid. Raises
-    RequestError if the brackets do not match, or if anything but white space stands outside them.
+    RequestError if the brackets do not match or nest too deeply, or if anything but white space stands outside them.
     """
     view = memoryview(raw)
     opening = brackets[:1]
@@ -509,9 +512,17 @@ def _element_spans(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
             if not is_empty:
                 yield start, end
             start = position
-        depth += _DEPTH_CHANGES[role]
+        depth = _depth_after(role, depth)
     if depth or kind(view[start:]):
         raise _invalid(f"it is truncated or malformed after byte {start}")
+
+
+def _depth_after(role: str, depth: int) -> int:
+    """Return the depth after a token. Raises RequestError beyond the limit, because each level takes a slow step."""
+    depth += _DEPTH_CHANGES[role]
+    if depth > MAX_NESTING:
+        raise nesting_error()
+    return depth
 
 
 def _next_nested_token(raw: Raw, position: int) -> re.Match[bytes] | None:
@@ -525,8 +536,8 @@ def _next_nested_token(raw: Raw, position: int) -> re.Match[bytes] | None:
     return _NESTED_TOKEN.search(raw, skipped.end() if skipped else position)
 
 
-def _check_value_count(data: bytes) -> bytes:
-    """Return the JSON unchanged, after checking that it has at most VALUES values. Raises TooLargeError."""
+def _check_value_count(data: bytes) -> None:
+    """Raise TooLargeError if JSON has over VALUES values."""
     if len(data) >= SAFE_BYTES:  # Shorter JSON cannot have too many values.
         count = 0
         for token in _TOKEN.finditer(data):
@@ -535,7 +546,6 @@ def _check_value_count(data: bytes) -> bytes:
             checkpoint()
             if count > VALUES:
                 raise TooLargeError(TOO_MANY_VALUES)
-    return data
 
 
 def _invalid(error: Exception | str) -> RequestError:

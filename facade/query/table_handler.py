@@ -26,6 +26,7 @@ from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabu
 from common.query.syntax.parser import TableQuery, parse_table
 from facade.api import query_string, topics
 from facade.api.responses import CHUNK_BYTES, stream
+from facade.json_nesting import check_nesting
 from facade.query import search_params
 from facade.query.advisor import query_checks, suggestions
 from facade.query.advisor.findings import members_of
@@ -121,12 +122,12 @@ def _parameters_in(body: bytes) -> query_string.Parameters:
             for name, item in parse_qsl(text, keep_blank_values=True, errors="strict", max_num_fields=1_000):
                 lists.setdefault(name, []).append(item)
         else:
-            for name, value in _decode_body(text).items():
+            for name, value in _decode_body(check_nesting(text.encode())).items():
                 if isinstance(value, list):
                     lists[name] = value
                 elif value is not None:
                     lists[name] = [str(value)]
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise RequestError(f"the body must be a form, or like {_BODY_EXAMPLE}: {str(error)[:200]}") from error
     if not all(lists.values()):
         raise RequestError('a list in the body needs a value, such as "topic": ["audit"]')

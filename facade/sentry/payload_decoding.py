@@ -18,6 +18,7 @@ from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import GAP
 from facade.ingest.json_decoding import LENIENT, Raw
+from facade.json_nesting import TOO_DEEP
 from facade.sentry.truncating_fields import fair_shares
 
 PAYLOAD_BYTES = 196_608  # A larger payload is pruned to about this size.
@@ -63,7 +64,7 @@ def refuse_huge_invalid_json(raw: Raw, name_in_errors: str) -> None:
     data = bytes(raw)
     has_many_containers = data.count(b"{") + data.count(b"[") > MANY_CONTAINERS
     if has_many_containers and not json_decoding.is_well_formed(data):
-        raise RequestError(f"{name_in_errors} is not valid JSON, or its objects and arrays are nested too deeply")
+        raise RequestError(f"{name_in_errors} is not valid JSON, or {TOO_DEEP}")
 
 
 class _PruningDecoder:

@@ -42,6 +42,7 @@ from facade.ingest.record_types import (
     pop_member,
     record_of,
 )
+from facade.json_nesting import MAX_NESTING
 
 BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "messages", "lines", "batch")
 ENVELOPE_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
@@ -460,7 +461,8 @@ def _broken_json(text: str) -> RequestError | None:
     That is so if it would be truncated, or if it is a whole batch of records.
     """
     if text.startswith(('{"', "[{")) and len(text.encode()) > SAFE_BYTES:  # it would be truncated
-        return TooLargeError(f"a line of JSON is malformed, or over the limit of {LINE_BYTES} bytes or {VALUES} values")
+        limits = f"{LINE_BYTES} bytes or {VALUES} values, or nested over {MAX_NESTING} deep"
+        return TooLargeError(f"a line of JSON is malformed, over the limit of {limits}")
     if _BATCH.match(text):
         return RequestError('a batch is not valid JSON like {"logs":[{"msg":"disk full"}]}')
     return None

@@ -58,6 +58,7 @@ from facade.ingest.parsing.record_text_parser import LineReader, SlicedLine
 from facade.ingest.parsing.systemd_journal_multiline import join_entries
 from facade.ingest.parsing.wrong_time_zone_detection import depends_on_zone, with_zone_notes
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord, ParsedBatch, gathered
+from facade.json_nesting import check_nesting
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
 STEP_LINES = 250  # So many lines are parsed between two checkpoints.
@@ -222,8 +223,8 @@ class ChunkReader:
         if len(body) > BODY_BYTES:
             raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
         try:
-            request = msgspec.json.decode(body, type=CollectRequest)
-        except (msgspec.DecodeError, ValueError, RecursionError) as error:
+            request = msgspec.json.decode(check_nesting(body), type=CollectRequest)
+        except (msgspec.DecodeError, ValueError) as error:
             raise RequestError(f"only `threefold collect` uses this path; post files to /v1/ingest: {error}") from error
 
         self._chunks = request.chunks

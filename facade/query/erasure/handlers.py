@@ -50,6 +50,7 @@ from facade import compression_and_charsets, problem_details
 from facade.api import json_body, middleware, query_string, responses, topics
 from facade.api.health_and_status import NO_STORE
 from facade.client.client import Client
+from facade.json_nesting import check_nesting
 from facade.query import search_params
 from facade.query.advisor import query_checks, query_text_checks
 from facade.query.advisor.findings import hint_of
@@ -299,8 +300,8 @@ def _decode_request(request: falcon.Request) -> ErasureRequest:
     if len(data) > BODY_BYTES:
         raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
     try:
-        return msgspec.json.decode(data, type=ErasureRequest)
-    except (ValueError, RecursionError) as error:
+        return msgspec.json.decode(check_nesting(data), type=ErasureRequest)
+    except ValueError as error:
         raise RequestError(f"the body must be like {_EXAMPLE}: {without_pattern(error)[:200]}") from error
 
 

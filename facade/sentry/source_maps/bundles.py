@@ -19,6 +19,7 @@ from msgspec import Raw, Struct
 
 from common.errors import RequestError, TooLargeError
 from facade.greenlet_scheduler import Scheduler, TimeSlices
+from facade.json_nesting import TOO_DEEP
 
 MIB = 2**20
 MAX_FILE_BYTES = 64 * MIB  # the limit on a map together with its script, which are in memory at once
@@ -131,7 +132,9 @@ class MapBundle:
             raise TooLargeError(f"{MANIFEST} is over {MAX_MANIFEST_BYTES // MIB} MiB; upload one folder at a time")
         try:
             return msgspec.json.decode(self._read(member), type=_BundleManifest)
-        except (ValueError, RecursionError) as error:
+        except RecursionError as error:
+            raise RequestError(f"the bundle's {MANIFEST} is not valid: {TOO_DEEP}") from error
+        except ValueError as error:
             raise RequestError(f"the bundle's {MANIFEST} is not valid: {str(error)[:200]}") from error
 
     def _check_sizes(self) -> None:
@@ -219,7 +222,7 @@ def _problem(map_json: bytes | bytearray) -> str:
     try:
         outline = msgspec.json.decode(map_json, type=_MapOutline)
     except (ValueError, RecursionError) as error:
-        return str(error)[:200]
+        return TOO_DEEP if isinstance(error, RecursionError) else str(error)[:200]
     if outline.version != MAP_VERSION:
         return f"its version is not {MAP_VERSION}"
     if _is_array(outline.sections):  # An index map consists of other maps.

@@ -508,6 +508,15 @@ def test_declined_items_and_invalid_envelopes_do_not_use_up_the_rate_limit(http)
     assert 200 == send(http, dsn, event()).status_code
 
 
+@pytest.mark.parametrize("item_type", ["event", "log", "check_in"])
+@pytest.mark.parametrize("depth", [1_000, 100_000])
+def test_an_item_that_is_nested_too_deeply_is_refused_with_the_limit(http, dsn, item_type, depth):
+    response = send(http, dsn, (item_type, b'{"items":' + b"[" * depth + b"]" * depth + b"}"))
+
+    assert response.status_code == 400
+    assert "nested over 900 deep" in response.json["detail"]
+
+
 def test_a_mass_of_brackets_is_refused_without_parsing_it(http, dsn):
     brackets = b'{"items":' + b"[" * 3 * MIB
 
