@@ -15,6 +15,7 @@ from common.query.records import service_and_host
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import problem_details
 from facade.__main__ import main as facade_main
+from facade.json_nesting import MAX_NESTING
 from facade.openapi import OPERATIONS
 from facade.server.connection import IDLE_S
 from facade.status.schema import StatusEvent
@@ -210,6 +211,7 @@ def test_the_limits_are_those_of_the_code():
         f"{limits.message_bytes:,} bytes",
         f"{limits.batch_bytes >> 20} MiB",
         f"{limits.batch_messages:,}",
+        f"{MAX_NESTING} deep",
         f"{PAGE_MESSAGES:,}",
         f"{REQUEST_ID_CHARACTERS} characters",
         f"{facade.deadline_s:g} s",

@@ -20,7 +20,7 @@ INVALID = [
     (b'{"msg": "a", "msg": "b"}', "a key is given twice"),
     (b'{"x": ' + b"9" * 5_000 + b"}", "not valid JSON"),
     (b"[" * 100_000, "nested over 900 deep"),
-    (b'{"msg":' * 100_000, "not valid JSON"),
+    (b'{"msg":' * 100_000, "nested over 900 deep"),
     (b"[]", "the body must be a JSON object, not an array"),
     (b'"msg"', "the body must be a JSON object, not a string"),
     (b"5", "the body must be a JSON object, not a number"),
