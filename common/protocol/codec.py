@@ -224,6 +224,8 @@ register(
         requests_and_replies.Tailed,
         requests_and_replies.ReadTotal,
         requests_and_replies.Total,
+        requests_and_replies.ReadKeys,
+        requests_and_replies.KeyOwners,
     ),
     *(
         requests_and_replies.Erase,

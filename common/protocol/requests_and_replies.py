@@ -378,6 +378,19 @@ class Describe(WireRequest, frozen=True, kw_only=True):
     topics: Topics = None
 
 
+class ReadKeys(WireRequest, frozen=True, kw_only=True):
+    """Asks a logging node which messages have these idempotency keys. Answered by KeyOwners.
+
+    Attributes:
+        session: as in BaseScan.
+    """
+
+    SUBJECT = LOG
+
+    keys: PackedKeys
+    session: Vector = ()
+
+
 class ReadTotal(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node how many messages there are, and which is the last. Answered by Total.
 
@@ -544,6 +557,12 @@ class Tailed(WireReply, frozen=True, kw_only=True):
     position: PositionText = ""
     positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     truncated: bool = False
+
+
+class KeyOwners(WireReply, frozen=True, kw_only=True):
+    """Each requested key that is in use, with the id of its message. That message may have been erased."""
+
+    owners: Annotated[tuple[tuple[str, MessageId], ...], Meta(max_length=PAGE_MESSAGES)]
 
 
 class Total(WireReply, frozen=True, kw_only=True):

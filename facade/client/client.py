@@ -29,8 +29,10 @@ from common.protocol.requests_and_replies import (
     Description,
     Erase,
     Erased,
+    KeyOwners,
     Page,
     Read,
+    ReadKeys,
     ReadSince,
     Tail,
     Tailed,
@@ -231,6 +233,14 @@ class Client:
         for start in range(0, len(message_ids), READ_IDS):
             batch = tuple(message_ids[start : start + READ_IDS])
             yield from self.ask(LOGGING, Read(after="", limit=len(batch), ids=batch), Page).entries
+
+    def find_keys(self, keys: Sequence[str]) -> dict[str, str]:
+        """Return the id of the message under each idempotency key that is in use, in order; raises UnavailableError."""
+        owners: dict[str, str] = {}
+        for start in range(0, len(keys), PAGE_MESSAGES):
+            request = ReadKeys(keys=tuple(keys[start : start + PAGE_MESSAGES]))
+            owners.update(self.ask(LOGGING, request, KeyOwners).owners)
+        return owners
 
     def tail(self, journal: str, after: int, node: str, prefetch: str = "") -> Tailed:
         """Long-poll a node for the messages that its journal received after the sequence number `after`.

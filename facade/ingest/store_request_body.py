@@ -314,11 +314,13 @@ class Upload:
         batch = self._prepare(self.pipeline.premasked_messages(records))
         return UploadSender(self._client, self._producer.timing, idempotency_key_conflicts.same_key).send(batch)
 
-    def store_keyed(self, items: Iterable[ParsedBatch]) -> Iterator[BatchOutcome]:
+    def store_keyed(
+        self, items: Iterable[ParsedBatch], sift: Callable[[Iterable[Encoded]], Iterable[Encoded]] = iter
+    ) -> Iterator[BatchOutcome]:
         """Store the collector's parsed records in *parts* of about one request to a node, and yield each one's outcome.
 
         Unlike `store`, it sends each part while the next is parsed. A failure may thus leave some parts stored, but all
-        records have idempotency keys, which make it safe to send the request again.
+        records have idempotency keys, which make it safe to send the request again. `sift` may leave out messages.
 
         Raises:
             OutcomeUnknownError: some parts may be stored. After any other ServiceError, none is.
@@ -351,7 +353,7 @@ class Upload:
 
         try:
             for part in _request_sized_groups(items):
-                batch = self._prepare(self.pipeline.collected_messages(part))
+                batch = self._prepare(sift(self.pipeline.collected_messages(part)))
                 if not first_id and batch.columns.ids:
                     first_id = batch.columns.ids[0]
                 sending.append(scheduler.started(partial(send, batch)))

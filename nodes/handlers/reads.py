@@ -15,8 +15,10 @@ from common.protocol.requests_and_replies import (
     TAIL_S,
     Arrived,
     BaseScanReply,
+    KeyOwners,
     Page,
     Read,
+    ReadKeys,
     ReadSince,
     ReadTotal,
     Tail,
@@ -103,6 +105,10 @@ class ReadHandler:
     async def total(self, request: ReadTotal) -> Total:
         (messages, last_id), _ = await self._barrier.read(request, partial(self._journal.total, request.topics))
         return Total(messages=messages, last_id=last_id)
+
+    async def read_keys(self, request: ReadKeys) -> KeyOwners:
+        claims, _ = await self._barrier.read(request, partial(self._journal.find_keys, request.keys))
+        return KeyOwners(owners=tuple((key, claims[key].message_id) for key in request.keys if key in claims))
 
     async def read_since(self, request: ReadSince) -> Arrived:
         """Return the matching messages that arrived after a client's position, and the position to resume from."""

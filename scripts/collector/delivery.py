@@ -1,7 +1,8 @@
 """Sends the batches of all sources to a server, so that each is stored exactly once.
 
 A request is saved with its idempotency key before it is sent. It is repeated unchanged, even after a restart, until a
-server acknowledges it. A single commit then advances the source's position and deletes the saved request.
+server acknowledges it. A single commit then advances the source's position and deletes the saved request. For
+the commits that a power cut loses, see `request_keys`.
 
 Each request has a URL query string with its topic and options. A refusal, such as for a topic that was removed, may
 concern only one query string. So a refused request that is certainly not stored makes way for requests with other query
@@ -17,8 +18,8 @@ from http import HTTPStatus
 from typing import Any
 
 from ..client.errors import RefusedError, UnavailableError
-from ..client.idempotency_keys import new_key
 from .problem_reports import Reports
+from .request_keys import KEYS_S, RequestKeys
 from .source_interface import Batch, Source
 from .state import State, StateError
 
@@ -29,7 +30,6 @@ GROW_AFTER = 1_000  # Status 413 halves the size of requests. It doubles again a
 # A refused query string lets others go first for this long. Trying sooner would write to the state too often.
 REFUSED_S = 60.0
 REFUSALS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN)  # the statuses that a query string can cause
-KEYS_S = 23 * 3_600  # nodes remember a key for 24 hours
 
 Post = Callable[[str, bytes], dict[str, Any]]  # takes a query string and a body; raises as `Connection.answer`
 
@@ -52,6 +52,7 @@ class Delivery:
         # The request that is not acknowledged yet. If the previous run has left one, a server may already have it.
         self._pending: dict[str, Any] | None = state.load("pending")
         self._may_be_stored = self._pending is not None
+        self._keys = RequestKeys(state, reports, now)
 
         # The present limit on a request's size, and the successful requests since it was last lowered.
         self._max_request_bytes, self._successes_since_halving = REQUEST_BYTES, 0
@@ -79,6 +80,11 @@ class Delivery:
     def is_drained(self) -> bool:
         return not self.is_sending and all(source.is_drained() for source in self._sources.values())
 
+    def end_recovery(self) -> None:
+        """Stop looking for lines that a power cut has made this run read again. Call this once it `is_drained`."""
+        if self._keys.is_recovering:
+            self._keys.end_recovery()
+
     def backlog_bytes(self) -> int:
         """How much of the input that the sources have seen is not stored yet."""
         return sum(source.backlog_bytes() for source in self._sources.values())
@@ -95,14 +101,17 @@ class Delivery:
         if not self._pending:
             self._pending = self._next_request()
         pending = self._pending
+        if not pending and self._keys.is_recovering and self._has_caught_up():
+            self._keys.note_caught_up()
         self._state.commit()  # the request is saved before it is sent, so that the next run can repeat it unchanged
         if not pending:
             self._refusal_time_by_query = self._recent_refusals()
             return False
 
         # Send it. After a failure, remember whether a server may have stored it nevertheless.
+        body = {name: pending[name] for name in ("key", "chunks", "lost") if name in pending}
         try:
-            answer = post(pending["query"], json.dumps({"key": pending["key"], "chunks": pending["chunks"]}).encode())
+            answer = post(pending["query"], json.dumps(body).encode())
         except UnavailableError as error:
             self._may_be_stored |= error.may_be_stored
             raise
@@ -117,6 +126,10 @@ class Delivery:
 
         self._acknowledge(pending, answer)
         return True
+
+    def _has_caught_up(self) -> bool:
+        """Check, when no source has a batch, that none is still starting or refused."""
+        return not self.has_refusals and not any(source.is_starting() for source in self._sources.values())
 
     def _swap_out_refused_request(self) -> None:
         """Replace a refused request by another one that is ready, so that one refusal does not block all sources.
@@ -141,6 +154,7 @@ class Delivery:
         if len(answer.get("chunks", ())) != len(pending["chunks"]):
             raise UnavailableError("the response is not that of a Threefold server")
         self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
+        self._keys.acknowledge(pending, answer, was_repeated=self._may_be_stored)
         self._report_problems(pending, answer)
         self._refusal_time_by_query.pop(pending["query"], None)
         self._clear_pending()
@@ -168,8 +182,9 @@ class Delivery:
             self._turns.rotate(-1)
             batch = self._sources[name].read(self._max_request_bytes, refused)
             if batch:
-                request = {"source": name, "key": new_key(), "at": self._now(), **batch._asdict()}
-                request["query"] = batch.query or self._query
+                query = batch.query or self._query
+                request = {"source": name, **self._keys.for_request(batch, query), "at": self._now()}
+                request |= {"chunks": batch.chunks, "position": batch.position, "query": query}
                 self._state.set("pending", request)
                 return request
         return None
@@ -204,6 +219,7 @@ class Delivery:
         self._successes_since_halving = 0
         self._reports.warn("a server or a proxy refuses large requests, so smaller ones are sent")
         if self._may_be_stored:
+            self._keys.retire_key()
             self._reports.doubt("the refused request was tried before, so its lines may be stored twice")
         self._sources[pending["source"]].withdraw(_batch_of(pending))
         self._clear_pending()

@@ -70,6 +70,8 @@ class Files(Source):
         self._last_turns: dict[str, int] = {}  # when each label with a backlog was last read
         self._decompressing: OpenFile | None = None  # one at a time, which bounds the memory
         self._last_scan_s = clock()
+        self._earlier_streams = WeakSet(tracker.streams)  # from the previous run
+        self._flushed_streams = WeakSet(tracker.streams)
 
     def poll(self, *, is_sending: bool) -> None:
         self._last_scan_s = self._clock()
@@ -90,6 +92,8 @@ class Files(Source):
         this_turn = max(self._last_turns.values(), default=0) + 1  # Each batch is a numbered turn.
 
         batch = Batch([], [])
+        rereads = []
+        has_new_stream = False
         room_bytes = most_bytes
         for file in in_order:
             stream = unread[file]
@@ -112,11 +116,24 @@ class Files(Source):
                 continue
             if data:
                 batch = batch._replace(query=query)
+                if self._may_be_reread(file, stream):
+                    rereads.append(len(batch.chunks))
+                has_new_stream = has_new_stream or stream not in self._flushed_streams
                 batch.chunks.append(chunk)
                 batch.position.append(stream.id)
                 room_bytes -= _batch_cost(data) + len(chunk["head"]) + CHUNK_COST
                 self._last_turns[stream.label] = this_turn
-        return batch if batch.chunks else None
+
+        # A stream that a power cut has made the state forget could not be told from a rewritten file.
+        if has_new_stream:
+            self._flushed_streams = WeakSet(self._tracker.streams)
+        return batch._replace(rereads=rereads, has_new_input=has_new_stream) if batch.chunks else None
+
+    def _may_be_reread(self, file: OpenFile, stream: Stream) -> bool:
+        """Check whether the previous run may have sent the next bytes of a stream, and then lost its position."""
+        if stream not in self._earlier_streams or (self._handover and stream in self._handover.advanced):
+            return False
+        return bool(file.compression) or stream.offset < file.old_bytes
 
     def _longest_waiting_first(self, unread: Mapping[OpenFile, Stream]) -> list[OpenFile]:
         """Return the files with unread bytes in the order in which they are to be read.

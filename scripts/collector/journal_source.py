@@ -223,7 +223,7 @@ class Journal(QueuedSource[Position]):
         backlog = len(entries) if is_in_backlog else 0
         chunk = {"entries": entries, "fields": _FIELDS, "backlog": backlog, "is_history": self._progress.is_history}
         no_progress: dict[str, Any] = {_BOOTS_KEY: {self._folder: []}}
-        return Batch([chunk], no_progress, self._query)
+        return Batch([chunk], no_progress, self._query, rereads=[0])
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         """Save how far a stored batch has reached in each boot, and which of its entries must be sent again.
@@ -337,7 +337,7 @@ class Journal(QueuedSource[Position]):
         # The batch's position consists of the last position that it reaches in each boot.
         last_by_boot = {position.boot: position for position in positions}
         reached = {_BOOTS_KEY: {self._folder: list(last_by_boot.values())}}
-        return Batch([chunk], reached, self._query)
+        return Batch([chunk], reached, self._query, rereads=[0])
 
     def _apply_changes(self) -> None:
         while self._changes:

@@ -50,8 +50,6 @@ class Reports(Source):
         self._stored = _Throttle(STORE_AGAIN_S, clock)
         self._lock = threading.Lock()
         self.has_failures = False
-        if state.may_lack_commits:
-            self.doubt("the machine went down while the collector ran, so its last lines may be stored twice")
 
     def loss(self, text: str) -> None:
         """Print and store an error: something is known to be missing."""

@@ -38,6 +38,7 @@ class Handover:
 
     Attributes:
         waiting: the streams whose offset will advance once no request is in flight. They must not be read until then.
+        advanced: the streams whose offset it has advanced.
     """
 
     def __init__(
@@ -56,6 +57,7 @@ class Handover:
         self._loaded_files: set[Path] = set()
         self._reread_streams = defaultdict[tuple[str, str], list[Stream]](list)  # by topic and log
         self.waiting: set[Stream] = set()
+        self.advanced: set[Stream] = set()
 
     def leave(self) -> bool:
         """Write a handover file with the offsets that this second reading has reached.
@@ -88,6 +90,7 @@ class Handover:
             self.waiting = set(positions)
             return
         self.waiting = set()
+        self.advanced.update(positions)
         for stream, reread in positions.items():
             stream.offset = reread.offset
             stream.preamble = stream.preamble | reread.preamble
@@ -98,6 +101,7 @@ class Handover:
     def _delete_handover_files(self) -> None:
         """Save the new offsets, and then delete the files that they came from. After a failure, `take` tries again."""
         with suppress(StateError, OSError):
+            self._state.flush_next_commit()
             self._state.commit()
             for path in self._loaded_files:
                 path.unlink(missing_ok=True)

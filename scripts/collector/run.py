@@ -171,8 +171,11 @@ def _finish(plan: Plan, inputs: Inputs, delivery: Delivery, reports: Reports) ->
         totals += f", {delivery.dropped} dropped"
     reports.say(totals)
 
-    # After `--again`, the user erases the earlier records, which is safe only if all lines were stored anew.
     is_drained = delivery.is_drained()
+    if general.once and is_drained:
+        delivery.end_recovery()
+
+    # After `--again`, the user erases the earlier records, which is safe only if all lines were stored anew.
     if general.again and not is_drained:
         reports.say("error: --again was interrupted, so erase nothing yet; a repeat starts from the beginning")
     elif general.again:

@@ -21,11 +21,16 @@ class Batch(NamedTuple):
     Attributes:
         position: a JSON value that tells the source where the chunks came from.
         query: the query string, with the topic, the zone and further fields; "" for the collector's general one.
+        rereads: the indexes of the chunks that the previous run may have sent too. None if the source cannot read its
+            input again, so that a power cut repeats nothing.
+        has_new_input: it has a file that the flushed state does not know yet.
     """
 
     chunks: list[Chunk]
     position: Any = None
     query: str = ""
+    rereads: list[int] | None = None
+    has_new_input: bool = False
 
 
 class Source:

@@ -26,6 +26,8 @@ LOCK_S = 2.0  # wait for a collector that is just ending
 # A larger value, such as a full request of a backlog, goes straight to SQLite. Compressing it would cost much CPU time.
 SMALL_BYTES = 262_144
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+INTERRUPTION = "interruption"  # the name under which `State.interruption` is saved, until a recovery deletes it
+KILL, REBOOT = "kill", "reboot"
 
 _as_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
@@ -38,7 +40,9 @@ class State:
     """It stays locked until it is closed. Any thread may `set`. Raises StateError.
 
     Attributes:
-        may_lack_commits: the machine went down while a collector ran, so its last commits may not have been flushed.
+        interruption: "" if the previous run ended cleanly. REBOOT if the machine went down while it ran, so that its
+            last commits may be missing. KILL otherwise, which includes a reboot that no boot id reveals.
+        flushes: a counter that advances whenever a commit leaves nothing unflushed.
     """
 
     def __init__(self, folder: Path, lock_s: float = LOCK_S) -> None:
@@ -47,6 +51,8 @@ class State:
         self._changes: dict[str, Any] = {}
         self._appended: dict[str, Any] = {}  # the values that this run has appended since the last checkpoint
         self._needs_checkpoint = True  # what a start saves, such as the first use of a pattern, must be on disk
+        self._must_flush = False
+        self.flushes = 0
 
         # Load the database, and replay on top of it the commits that were appended since its last checkpoint.
         self._db, self._saved, self._rows = _open_sqlite(folder, lock_s)
@@ -65,7 +71,11 @@ class State:
 
         # If the saved boot id differs from the current one, the machine went down while a collector was running.
         boot_id = _boot_id()
-        self.may_lack_commits = self.load("running in boot", boot_id) != boot_id
+        self.interruption: str = self.load(INTERRUPTION, "")
+        last_boot_id = self.load("running in boot")
+        if last_boot_id is not None and self.interruption != REBOOT:
+            self.interruption = KILL if last_boot_id == boot_id else REBOOT
+        self.set(INTERRUPTION, self.interruption or None)
         self.set("running in boot", boot_id)
         self.set("version", VERSION)
 
@@ -96,6 +106,10 @@ class State:
             self.set(name, value)
         self.commit()
 
+    def flush_next_commit(self) -> None:
+        """Make the next commit, and all before it, outlast a power cut too."""
+        self._must_flush = True
+
     def commit(self) -> None:
         """Save all changes or none, so that they outlast a kill. After a StateError, the next commit includes them."""
         with self._lock:
@@ -105,7 +119,10 @@ class State:
                 if changed or (texts and self._needs_checkpoint):
                     self._save(changed)
                 self._changes.clear()
-                self._recent.flush_if_due()
+                self._recent.flush(only_if_due=not self._must_flush)
+                self._must_flush = False
+                if self._recent.is_flushed:
+                    self.flushes += 1
             except (OSError, sqlite3.Error) as error:
                 raise StateError(f"cannot save the state in {self.folder}: {error}") from error
 
@@ -184,7 +201,8 @@ class UnsavedState(State):
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.may_lack_commits = False
+        self.interruption = ""
+        self.flushes = 0
         self._saved = {}
         try:
             _create_folder(folder, 0o700)

@@ -2,6 +2,7 @@
 
 Each request needs two commits, and each commit of SQLite flushes at least one page. Here a commit is appended to a file
 without a flush. It survives a kill at once, and a power failure once the kernel has flushed it, by default within 35 s.
+`request_keys` explains why the loss of the last commits repeats no line.
 
 The file is allocated in advance, so that it can be written while the disk is full. Each frame has a length, a CRC-32
 and the next piece of one deflate stream, which shrinks a value to its difference from the previous one. Each CRC
@@ -53,6 +54,7 @@ class RecentChanges:
     def clear(self, seed: int) -> None:
         """Discard all entries by starting again at offset 0 with this checksum seed, and reserve disk space."""
         self._checksum, self._end = seed, 0
+        self._flush_at_s = None
         self._compressor = zlib.compressobj(wbits=_RAW_DEFLATE)
         with suppress(OSError):  # while the disk is full, what was allocated before must do
             os.posix_fallocate(self._descriptor, 0, CAPACITY)
@@ -79,10 +81,15 @@ class RecentChanges:
             self._flush_at_s = time.monotonic() + FLUSH_S
         return True
 
-    def flush_if_due(self) -> None:
-        if self._flush_at_s and time.monotonic() >= self._flush_at_s:
-            self._flush_at_s = None
+    @property
+    def is_flushed(self) -> bool:
+        return not self._flush_at_s
+
+    def flush(self, *, only_if_due: bool) -> None:
+        """Write any unflushed entries to the disk; with `only_if_due`, only if the first is FLUSH_S old."""
+        if self._flush_at_s and (not only_if_due or time.monotonic() >= self._flush_at_s):
             os.fdatasync(self._descriptor)
+            self._flush_at_s = None
 
     def close(self) -> None:
         os.close(self._descriptor)

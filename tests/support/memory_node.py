@@ -114,6 +114,7 @@ class MemoryNode:
                 requests_and_replies.Erase
                 | requests_and_replies.Forget
                 | FindInMap
+                | requests_and_replies.ReadKeys
                 | ReadSince
                 | ReadTotal
                 | Tail
@@ -126,6 +127,11 @@ class MemoryNode:
     async def findinmap(self, request):
         """Its map has every message, whatever the topic, and knows no owner, as just after a kill."""
         return FoundInMap(found=tuple(OwnedEntry(key, "in the map", "") for key in request.ids))
+
+    async def readkeys(self, request):
+        claims = await self.journal.find_keys(request.keys)
+        owners = tuple((key, claims[key].message_id) for key in request.keys if key in claims)
+        return requests_and_replies.KeyOwners(owners=owners)
 
     async def readtotal(self, request):
         count, last_id = await self.journal.total(request.topics)

@@ -4,6 +4,7 @@ Each chunk carries idempotency keys, so the collector can repeat a request witho
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Annotated
 
@@ -11,7 +12,7 @@ import falcon
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common.errors import KeyConflictError
+from common.errors import KeyConflictError, NotUpgradedError
 from common.text.bytes_to_text import codec_of_lines
 from common.text.durations import NS_PER_MS
 from common.topics import shown_name
@@ -28,6 +29,7 @@ from facade.ingest.api.http_upload_adapter import (
 from facade.ingest.api.schema import DroppedCount
 from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.protocols.collector_chunks import ChunkReader, ChunkResult
+from facade.ingest.sending.lost_requests import LostLines, LostResult
 
 
 class CollectResult(Struct, frozen=True):
@@ -39,6 +41,7 @@ class CollectResult(Struct, frozen=True):
     differing: Annotated[int, Meta(description="Those that were stored in another form")] | UnsetType = UNSET
     dropped: DroppedCount | UnsetType = UNSET
     topic: Annotated[str, Meta(description="The topic of the records, if the cluster has topics")] | UnsetType = UNSET
+    lost: LostResult | UnsetType = UNSET  # if the request names lost ones, and the nodes can look for them
 
 
 def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -76,12 +79,22 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     stored = 0
     differing = 0
     with open_upload_with_random_keys(services, request, chunks, options) as (upload, reader):
+        parts = upload.pipeline.collected_parts(reader)
+        lost_lines = None
+        if reader.lost:
+            with suppress(NotUpgradedError):  # The collector then warns that lines may be stored twice.
+                lost_lines = LostLines(services.client, topic_of_write(services, request), reader.lost)
+        if lost_lines:
+            batches = upload.store_keyed(lost_lines.noted(parts, reader), lost_lines.without_repeats)
+        else:
+            batches = upload.store_keyed(parts)
+
         # Each `batch` is the outcome of some consecutive records. Its indexes start at 0, whereas the reader numbers
         # the records of the whole request.
-        for batch in upload.store_keyed(upload.pipeline.collected_parts(reader)):
+        for batch in batches:
             for index, reason in batch.refused.items():
                 if isinstance(batch.outcomes[index], KeyConflictError):
-                    # The key is already stored, with different content. Keys are random, so that is this same record
+                    # The key is already stored, with different content. Keys are unique, so that is this same record
                     # from an earlier attempt, when it was parsed differently, for example because its time was still in
                     # the future. It is counted separately, so that the collector can warn that another form is kept.
                     differing += 1
@@ -94,8 +107,9 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     dropped = upload.pipeline.dropped
     set_dropped_header(response, dropped)
     topic = shown_name(topic_of_write(services, request)) if services.has_topics else UNSET
+    lost = lost_lines.result() if lost_lines else UNSET
     result = CollectResult(
-        stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET, topic
+        stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET, topic, lost
     )
     response.data = msgspec.json.encode(result)
     return partial(msgspec.json.encode, result)

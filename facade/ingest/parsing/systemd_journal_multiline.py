@@ -15,9 +15,10 @@ from common.formats.entry_parts import LONGEST_ENTRY_BYTES
 from common.formats.line_joiner import continues_logged_error
 from common.formats.multiline_errors import may_be_continued
 from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.filters.secret_detection.open_private_key import KEY_MARKER, open_key_start
 from facade.ingest.parsing.container_exits import label_exits
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
-from facade.ingest.parsing.multiline_joiner import PAUSE_NS, StreamJoiner
+from facade.ingest.parsing.multiline_joiner import PAUSE_NS, Joined, StreamJoiner
 from facade.ingest.parsing.systemd_crash_or_stop import label_stops
 
 _STREAM = ("_STREAM_ID", "CONTAINER_ID_FULL", "_PID", "PRIORITY")  # the second is that of Docker's driver `journald`
@@ -55,12 +56,18 @@ def join_entries(
 
     # Finish all entries, and keep those that are not held back, each under the index of its first line.
     joiner.end()
+    finished = [joined for joined in joiner.take() if joined.sources[0] not in held_back]
+
+    # The masks must see a private key in one request, so an unfinished one is held back, with all that follows it.
+    key_start = _open_key_start(values, finished) if is_open else None
+    if key_start is not None:
+        held_back.update(index for joined in finished[key_start:] for index in joined.sources)
+        del finished[key_start:]
+
     complete: dict[int, Any] = {}
-    for joined in joiner.take():
+    for joined in finished:
         checkpoint()
         first, *later = joined.sources
-        if first in held_back:
-            continue
 
         # The first line's entry gets the joined text, and any member that only a later line has.
         entry = values[first]
@@ -71,6 +78,18 @@ def join_entries(
             entry["MESSAGE"] = joined.text
         complete[first] = entry
     return JoinedEntries(values=complete, left=sorted(held_back))
+
+
+def _open_key_start(entries: Sequence[Any], messages: Sequence[Joined[int]]) -> int | None:
+    """Return the index of the message in which an unfinished private key begins, or None."""
+
+    def text_of(message: Joined[int]) -> str:
+        entry = entries[message.sources[0]]
+        text = message.text or (entry.get("MESSAGE") if isinstance(entry, dict) else "")
+        return text if isinstance(text, str) else ""
+
+    texts = list(map(text_of, messages))
+    return open_key_start(texts) if KEY_MARKER in "".join(texts) else None
 
 
 def _in_recent_groups(entries: Sequence[Any], groups: Sequence[Sequence[int]]) -> set[int]:

@@ -42,6 +42,7 @@ from facade.ingest.encoding.message_maker import StorableTimes
 from facade.ingest.encoding.old_or_missing_timestamps import ChunkDater
 from facade.ingest.encoding.record_splitting import CutRecord, Divider, word_end
 from facade.ingest.filters.masking import Masker
+from facade.ingest.filters.secret_detection.open_private_key import KEY_MARKER, OPEN_KEY_BYTES, open_key_start
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.ambiguous_times import TimeSettler
 from facade.ingest.parsing.container_log_joining import DOCKER_PIECE, INTERLEAVED_LINES
@@ -71,6 +72,7 @@ CACHED_FILE_STARTS = 64  # The size of the caches for the starts of files, which
 SETTLED_HEAD_BYTES = 4_096  # After so many bytes of a file, further lines reveal nothing about how to read it.
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
+_KEY = "^[0-9a-f]{32,64}$"  # of a request
 _HEX_00_TO_FF = [f"{number:02x}" for number in range(256)]  # of the number in a key
 _TABLE_NAME = re.compile(r"(?i)\.[ct]sv\b[^/]*$")
 _JSON_NAME = re.compile(r"(?i)\.(?:nd)?jsonl?\b[^/]*$")
@@ -142,11 +144,23 @@ class FileChunk(Struct, frozen=True):
     repeated_ns: Annotated[int, Meta(ge=0, le=2**63 - 1, description="From the result of the previous chunk")] = 0
 
 
+class LostRequests(Struct, frozen=True):
+    """Requests that the collector may have forgotten in a power cut. Lines that they have stored are left out."""
+
+    key: Annotated[
+        str, Meta(pattern=_KEY, description="Of the first. Adding 1 to its first 12 digits gives that of the next.")
+    ]
+    width: Annotated[int, Meta(ge=1, le=32_768, description="None of them had more lines")]
+    chunks: Annotated[list[int], Meta(max_length=10_000, description="Indexes of the chunks that may repeat them")]
+    matched: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,32768}$", description="From the previous response")] = ""
+
+
 class CollectRequest(Struct, frozen=True):
     """The body of `POST /v1/collect`."""
 
-    key: Annotated[str, Meta(pattern="^[0-9a-f]{32,64}$", description="Random; the same only in an exact repeat")]
+    key: Annotated[str, Meta(pattern=_KEY, description="Unguessable; once it has stored records, only for a repeat")]
     chunks: Annotated[list[FileChunk], Meta(max_length=10_000)]
+    lost: LostRequests | UnsetType = UNSET
 
 
 class Preamble(Struct, omit_defaults=True):
@@ -228,6 +242,7 @@ class ChunkReader:
             raise RequestError(f"only `threefold collect` uses this path; post files to /v1/ingest: {error}") from error
 
         self._chunks = request.chunks
+        self.lost = request.lost
         timestamps.note_ambiguous_minutes()  # The first lines are parsed before a section's `TimeSettler` exists.
         self._timestamps = timestamps
         self._defaults = defaults
@@ -235,10 +250,15 @@ class ChunkReader:
         self._codec = codec
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False, formats=formats)
 
-        self._keys = _record_keys(request.key)
+        self._keys = record_keys(request.key)
         self.results: list[ChunkResult] = []
         self._sampled_records = 0
         self._ends: list[int] = []  # the number of records up to the end of each chunk
+
+    @property
+    def chunk_index(self) -> int:
+        """The index of the chunk whose records are being taken."""
+        return len(self.results) - 1
 
     def sections(self, storable: StorableTimes, maskers: Sequence[Masker], most_fields: int) -> Iterator[ChunkSection]:
         """The records of all chunks. The caller must finish each section before it takes the next one.
@@ -581,12 +601,38 @@ class _GrowingFile:
             open   also the last entry, which the next lines may continue
             limit  the same, but the chunk cannot grow, so an entry that fills it must be cut
 
-        The attributes `_is_cut*` record such a cut, so that the next chunk can continue the record.
+        The attributes `_is_cut*` record such a cut, so that the next chunk can continue the record. An unfinished
+        private key is held back until "close", because the masks must see it in one request.
         """
+        if self._chunk.end == "close":
+            return len(self._chunk.data)
+        return self._before_open_key(self._end_of_entries(maskers))
+
+    def _before_open_key(self, cut: int) -> int:
+        """Return `cut`, or if that is inside a private key, the start of the entry in which the key begins."""
+        data = self._chunk.data
+        marker = KEY_MARKER.encode(self._utf_16 or UTF_8)
+        if data.find(marker, max(0, cut - OPEN_KEY_BYTES), cut) < 0 or self._is_cut_in_line:
+            return cut
+
+        offsets = self._line_offsets()
+        line_indexes = range(bisect_left(offsets, cut - OPEN_KEY_BYTES), bisect_left(offsets, cut))
+        lines = ["".join(self._lines(data[offsets[index] : offsets[index + 1]])) for index in line_indexes]
+        # After a pause, other lines show that the key has ended. They must not wait for minutes behind it.
+        found = open_key_start(lines, 0) if self._chunk.end == "pause" else open_key_start(lines)
+        if found is None:
+            return cut
+
+        key_line = line_indexes[found]
+        entry_start = min(self._unfinished_entry_offset(offsets[: key_line + 2], 0), offsets[key_line])
+        if self._chunk.end == "limit":  # The chunk cannot grow, so something must be taken.
+            return entry_start or offsets[key_line] or cut
+        return entry_start
+
+    def _end_of_entries(self, maskers: Sequence[Masker]) -> int:
+        """Return where the complete entries of a chunk end, unless its `end` is "close"."""
         data = self._chunk.data
         end_mode = self._chunk.end
-        if end_mode == "close":
-            return len(data)
 
         # Try a shortcut for a file of JSON lines.
         is_usual = not (self._is_table or self._utf_16 or self._ends_with_cr or self._inference.formats.chosen)
@@ -959,7 +1005,7 @@ def _last_write_ns(chunk: FileChunk) -> int:
     return file_ns if EARLIEST_NS <= file_ns < now_ns else now_ns
 
 
-def _record_keys(request_key: str) -> Iterator[str]:
+def record_keys(request_key: str) -> Iterator[str]:
     """Return an endless iterator over the idempotency keys for the records of a request.
 
     Each key has 32 characters that are the same for the whole request (the *series*), followed by the record's number.

@@ -94,7 +94,7 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
         return None
     encoder = FieldEncoder(limits)
     if stored.msg == retry.msg and (
-        _fields_without_times(stored.fields) == _fields_without_times(retry.fields)
+        fields_without_times(stored.fields) == fields_without_times(retry.fields)
         or _certain_fields(stored) == _certain_fields(retry)
         or _lacks_prefix(retry, stored, encoder)
         or _lacks_prefix(stored, retry, encoder)
@@ -179,19 +179,19 @@ def _lacks_prefix(message: Message, other: Message, encoder: FieldEncoder) -> bo
         reader.hosts.names.update(known_hosts)
         record = reader.read(LogRecord(other.msg, {}))
         _, encoded = encoder.encode_one(other.msg, record.fields)
-        return _fields_without_times(encoded)
+        return fields_without_times(encoded)
 
     # Parse the line both ways. Each field that only one message has must come from that message's way.
     with_host = fields_of_line(prefix["bare_host"])
     without_host = fields_of_line()
-    fields = _fields_without_times(message.fields)
-    other_fields = _fields_without_times(other.fields)
+    fields = fields_without_times(message.fields)
+    other_fields = fields_without_times(other.fields)
     only_in_message = fields - other_fields
     only_in_other = other_fields - fields
     return with_host != without_host and only_in_message <= without_host and only_in_other <= with_host
 
 
-def _fields_without_times(fields_json: str) -> set[tuple[str, str]]:
+def fields_without_times(fields_json: str) -> set[tuple[str, str]]:
     """Convert a message's JSON-encoded fields to a set of (name, value as text), for comparing two messages.
 
     Times and hidden fields are left out, but CUT, DROPPED and REST stay. The suffix `_extracted`, which a parsed field
@@ -202,10 +202,10 @@ def _fields_without_times(fields_json: str) -> set[tuple[str, str]]:
 
 
 def _certain_fields(message: Message) -> set[tuple[str, str]]:
-    """Like `_fields_without_times`, but also without the fields of a guessed format and the level of a crash report."""
+    """Like `fields_without_times`, but also without the fields of a guessed format and the level of a crash report."""
     fields = json.dumps(without_guessed_fields(json.loads(message.fields or "{}")))
     raised_levels = {(name, ERROR) for name in LEVEL_NAMES if crash_reports.has_marker(message.msg)}
-    return _fields_without_times(fields) - raised_levels
+    return fields_without_times(fields) - raised_levels
 
 
 def _is_time(name: str, value: object) -> bool:

@@ -72,6 +72,13 @@ class Host:
         url = f"http://{self.address}{path}"
         return urllib3.request(method, url, json=document, fields=query or None, headers=headers, timeout=WAIT_S)
 
+    def post(self, path, body):
+        """The document of a POST of JSON in bytes, which must succeed."""
+        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
+        response = urllib3.request("POST", f"http://{self.address}{path}", body=body, headers=headers, timeout=WAIT_S)
+        assert response.status < 300, response.data
+        return response.json()
+
     def call(self, method, path, document=None, **query):
         """The document of a request that must succeed."""
         response = self.request(method, path, document, **query)

@@ -54,9 +54,9 @@ class Host:
         return self.collect(*patterns, again=True, field=["reading=2"], **flags)
 
     @contextmanager
-    def running(self, *patterns):
+    def running(self, *patterns, **flags):
         """A regular collector that holds the state. It yields a function that lets it catch up."""
-        plan = self.plan(*patterns)
+        plan = self.plan(*patterns, **flags)
         with ExitStack() as stack:
             state = stack.enter_context(closing(State(self.state)))
             reports = Reports(state)

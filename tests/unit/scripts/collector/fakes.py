@@ -8,7 +8,8 @@ from scripts.collector.source_interface import Batch, Source
 class MemoryState:
     """`restarted` gives the state that the next run would load."""
 
-    may_lack_commits = False
+    interruption = ""
+    flushes = 0
 
     def __init__(self, values=()):
         self.values = dict(values)
@@ -25,6 +26,9 @@ class MemoryState:
         self.values[name] = json.loads(json.dumps(value))
         if value is None:
             del self.values[name]
+
+    def flush_next_commit(self):
+        pass
 
     def commit(self):
         pass

@@ -10,7 +10,6 @@ import pytest
 
 from scripts.collector import state
 from scripts.collector import state_commit_log as recent
-from scripts.collector.problem_reports import Reports
 from scripts.collector.state import State, StateError
 from scripts.collector.state_commit_log import RecentChanges
 from tests.support.waiting import ManualClock
@@ -155,16 +154,21 @@ def test_commits_go_on_while_sqlite_has_no_room(tmp_path, monkeypatch):
             saved.commit()
 
 
-def test_only_a_reboot_without_a_stop_is_a_doubt(tmp_path, monkeypatch):
+def test_the_state_tells_a_reboot_from_a_kill_until_the_interruption_is_dealt_with(tmp_path, monkeypatch):
     monkeypatch.setattr(state, "BOOT_ID", boot_id := tmp_path / "boot_id")
-    has_doubt = []
-    for boot, end in (("a", State.commit), ("a", State.finish), ("b", State.commit), ("c", State.commit)):
+
+    def recover(saved):
+        saved.set(state.INTERRUPTION, None)
+        saved.finish()
+
+    interruptions = []
+    for boot, end in (("a", State.commit), ("a", recover), ("b", State.commit), ("c", State.finish), ("c", recover)):
         boot_id.write_text(boot)
         with closing(State(tmp_path)) as saved:
-            has_doubt.append(not Reports(saved).is_drained())
+            interruptions.append(saved.interruption)
             end(saved)
 
-    assert [False, False, False, True] == has_doubt
+    assert ["", state.KILL, "", state.REBOOT, state.REBOOT] == interruptions
 
 
 def test_by_default_a_full_disk_gets_back_the_space_of_unsent_files(machine, monkeypatch):
