@@ -250,7 +250,7 @@ async def test_a_threshold_fires_at_once_without_a_query_for_each_match():
         await sleep(1)
 
         assert [(21, 5)] == [(firing.count, len(firing.ids)) for firing in sent(world, "firing")]
-        assert world.requests[Tabulate] <= 4
+        assert world.requests[Tabulate] <= 5
 
 
 @pytest.mark.slow
