@@ -158,6 +158,8 @@ class WindowRule(HostRule):
             first_ms = dated_ms - dated_ms % self.step_ms + self.step_ms
             for end_ms in range(first_ms, first_ms + WINDOW_MS, self.step_ms):
                 windows[end_ms].append(beat)
+        if not (self.is_computed or self.for_ms):
+            windows |= self._straddling(host, windows)
         for end_ms, beats in sorted(windows.items()):
             if not self._holds(beats):
                 continue
@@ -167,6 +169,17 @@ class WindowRule(HostRule):
             else:
                 episodes.append([end_ms])
         return episodes
+
+    def _straddling(self, host, windows):
+        """The bursts that neither the window of their step nor the one before has, by the end of that step."""
+        bursts = {}
+        for index, last in enumerate(host.beats):
+            end_ms = ((last.written_ms - host.shipper.lag_ms) // self.step_ms + 1) * self.step_ms
+            beats = [beat for beat in host.beats[: index + 1] if last.written_ms - beat.written_ms < WINDOW_MS]
+            stepped = windows[end_ms], windows.get(end_ms - self.step_ms, [])
+            if self._holds(beats) and not any(map(self._holds, stepped)):
+                bursts[end_ms] = beats
+        return bursts
 
     def _decided_ms(self, end_ms):
         """The end of the last window that continues a burst after the one that ends at `end_ms`."""
