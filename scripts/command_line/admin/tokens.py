@@ -298,7 +298,7 @@ def _ask_cluster(
 def _is_host_stopped(context: click.Context, error: UnavailableError) -> bool:
     """True if nothing listens at the host's address, and no host is starting in the selected data folder."""
     data = context.meta.get(f"{PROGRAM}.data")
-    is_starting = bool(data) and data_folder_lookup.is_running(expanded(data))
+    is_starting = data is not None and data_folder_lookup.is_running(expanded(data))
     return isinstance(error.__cause__, ConnectionRefusedError) and not is_starting
 
 
