@@ -147,7 +147,7 @@ class Journal(QueuedSource[Position]):
         self._save_progress()
         self._changes: deque[Callable[[], None]] = deque()  # from the reader; only the main thread changes the state
         self._last_activity_s = math.inf  # when an entry was last queued or acknowledged
-        self._journalctl = Journalctl(folder, reports.warn)
+        self._journalctl = Journalctl(folder, reports.warn, reports.unreadable)
         self._containers = ContainerFacts(options.docker_folders if options else (), self._journalctl.podman_name)
         self._reader: BootReader | None = None
         self._closed = threading.Event()

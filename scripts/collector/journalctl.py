@@ -1,6 +1,7 @@
 """Gives access to one of systemd's journals: runs `journalctl`, parses its cursors, and reads the files' headers."""
 
 import json
+import os
 import re
 import struct
 import subprocess
@@ -15,10 +16,13 @@ HINTS_S = 2.0  # How long to wait for the last lines on stderr of a process that
 LOOKUP_S = 5.0  # The timeout for finding the name of a Podman container. No entries are read during that search.
 MACHINE_ID = Path("/etc/machine-id")
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-FOLDERS = ("/var/log/journal", "/run/log/journal")
+FOLDERS = ("/var/log/journal", "/run/log/journal")  # the persistent journal, and the one in memory
+# journalctl inherits only what it needs to start. Other variables, such as SYSTEMD_COLORS, can change its output.
+INHERITED_VARIABLES = ("PATH", "LD_LIBRARY_PATH")
 
 _CURSOR = re.compile(rb'"__CURSOR" ?: ?"([^"]+)"')
 _CURSOR_BYTES = 512
+_REMARK = re.compile(rb"(-- .*)?\n")  # Some versions print lines such as "-- No entries --" between the entries.
 _HEADER = struct.Struct("<56x16s16s64xQQQ")  # tail_entry_boot_id, seqnum_id, n_entries, tail_ and head_entry_seqnum
 
 
@@ -70,16 +74,19 @@ Entry = tuple[bytes, Cursor]  # its JSON, which is empty if it has over ENTRY_BY
 class Journalctl:
     """The journal in `folder`, or for "" this machine's. Raises OSError or ValueError if it cannot be read.
 
-    `on_hint` gets what the program prints to stderr, such as advice about permissions.
+    `on_hint` gets what the program prints to stderr, such as advice about permissions. `on_unreadable` gets the name of
+    what had to be skipped, and the reason.
     """
 
-    def __init__(self, folder: str, on_hint: Callable[[str], None]) -> None:
-        self.folder, self._on_hint = folder, on_hint
+    def __init__(self, folder: str, on_hint: Callable[[str], None], on_unreadable: Callable[[str, str], None]) -> None:
+        self.folder, self._on_hint, self._on_unreadable = folder, on_hint, on_unreadable
         self.is_closed = False
         self._processes: list[subprocess.Popen[bytes]] = []
 
     def files(self) -> list[Path]:
-        folders = [Path(self.folder)] if self.folder else [Path(folder, _machine_id()) for folder in FOLDERS]
+        """The files that journalctl reads. All in memory are local, although the initrd has its own machine id."""
+        persistent, in_memory = FOLDERS
+        folders = [Path(self.folder)] if self.folder else [Path(persistent, _machine_id()), Path(in_memory)]
         folders += [inner for folder in folders for inner in folder.glob("[0-9a-f]" * 32)]
         return [file for folder in folders for file in folder.glob("*.journal*")]
 
@@ -92,8 +99,14 @@ class Journalctl:
 
     def entries(self, boot: str, *options: str) -> Generator[Entry, None, None]:
         """The entries of one boot, in the order of their arrival. Close the iterator to end the process."""
-        with self._run(*self._selection(boot), "--output=json", "--all", *options) as process:
-            yield from _entries_of(process.stdout)
+        with self._run(*self._selection(boot, *options), "--output=json", "--all") as process:
+            for entry, cursor in _lines_of(process.stdout):
+                if cursor:
+                    yield entry, cursor
+                elif not _REMARK.fullmatch(entry):  # The line itself is not quoted, because it may have a secret.
+                    self._on_unreadable(
+                        f"the boot {boot} of the journal", "journalctl prints lines that are not entries"
+                    )
             _check_exit(process)
 
     def shortened(self, boot: str, cursor: Cursor) -> bytes:
@@ -102,7 +115,7 @@ class Journalctl:
         This takes two runs of journalctl. Without --all it leaves out fields over 4 KiB, so the second fetches the
         message.
         """
-        options = [*self._selection(boot), f"--cursor={cursor.text}", "--lines=1"]
+        options = self._selection(boot, f"--cursor={cursor.text}", "--lines=1")
         with self._run(*options, "--output=json") as process:
             line = process.stdout.readline(ENTRY_BYTES // 2)
         with self._run(*options, "--output=cat", "--all") as process:
@@ -139,10 +152,13 @@ class Journalctl:
         self.is_closed = True
         self.kill()
 
-    def _selection(self, boot: str) -> list[str]:
-        # Without --merge, --follow shows only the running boot in some versions, such as 252.
-        machine = [] if self.folder else [f"_MACHINE_ID={_machine_id()}"]
-        return ["--merge", f"_BOOT_ID={boot}", *machine]
+    def _selection(self, boot: str, *options: str) -> list[str]:
+        """Return `options` with those that select all entries of a boot, whichever machine id they have."""
+        # Without --merge, --follow shows only the running boot. But --merge also adds the folders of other machines,
+        # such as of containers, which share this machine's boot id. So the local journal gets it only if it must.
+        follows_other_boot = "--follow" in options and boot != running_boot()
+        merge = ["--merge"] if self.folder or follows_other_boot else []
+        return [*merge, f"_BOOT_ID={boot}", *options]
 
     @contextmanager
     def _run(self, *options: str) -> Iterator[Any]:
@@ -150,8 +166,14 @@ class Journalctl:
         command = ["journalctl", *options]
         if self.folder:
             command.append(f"--directory={self.folder}")
+        variables = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
         with subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            env=variables,
+            process_group=0,
         ) as process:
             self._processes.append(process)
             hints = threading.Thread(target=self._report_hints, args=[process.stderr], daemon=True)
@@ -200,8 +222,8 @@ def _check_exit(process: subprocess.Popen[bytes]) -> None:
         raise OSError(f"journalctl ended with code {process.returncode}")
 
 
-def _entries_of(output: IO[bytes]) -> Iterator[Entry]:
-    """Yield each line of journalctl's JSON output with its cursor.
+def _lines_of(output: IO[bytes]) -> Iterator[tuple[bytes, Cursor | None]]:
+    """Yield each line of journalctl's JSON output with its cursor, or with None if it has none.
 
     A line over ENTRY_BYTES is yielded as b"" with its cursor, which bounds the memory.
     """
@@ -215,5 +237,4 @@ def _entries_of(output: IO[bytes]) -> Iterator[Entry]:
             entry = b""
             line = line[-_CURSOR_BYTES:] + more  # the cursor may span two reads
             cursor = cursor or _CURSOR.search(line)
-        if cursor:
-            yield entry, Cursor.parse(cursor[1].decode())
+        yield entry, Cursor.parse(cursor[1].decode(errors="replace")) if cursor else None

@@ -24,7 +24,7 @@ class ListedJournal(Journalctl):
     """
 
     def __init__(self, file, entries, oldest):
-        super().__init__(str(file.parent), print)
+        super().__init__(str(file.parent), print, print)
         entries = [{"__CURSOR": entry_at(index, "")["__CURSOR"]} | entry for index, entry in enumerate(entries, 1)]
         self._entries = [(json.dumps(entry).encode(), Cursor.parse(entry["__CURSOR"])) for entry in entries]
         for _, last in self._entries[-1:]:
@@ -55,7 +55,7 @@ class ChangingJournal(Journalctl):
     """Has the entries that a test has last given to `change`, and a file for each name."""
 
     def __init__(self, folder):
-        super().__init__(str(folder), print)
+        super().__init__(str(folder), print, print)
         self._files = {}
 
     def change(self, entries, name="system.journal"):
