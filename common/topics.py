@@ -23,6 +23,7 @@ ERASED_IDS_TOPIC = f"{INTERNAL}erased"  # has the records of erasures by id
 TOKENS_TOPIC = f"{INTERNAL}tokens"  # has the additions and revocations of tokens and DSN keys
 SIGN_OUTS_TOPIC = f"{INTERNAL}sign-outs"  # has the sign-ins of the web UI that were ended
 ALERTS_TOPIC = f"{INTERNAL}alerts"  # has the alert rules, and the progress of their evaluation
+GAPS_TOPIC = f"{INTERNAL}gaps"  # has the gaps in the log that collectors have reported
 # Begins the name of an internal topic that has large content in pieces, which are erased by id. It is never compacted.
 BLOBS_PREFIX = f"{INTERNAL}blobs-"
 # Their messages may use the reserve of a full disk.

@@ -192,6 +192,7 @@ class Assembly:
             maker=maker,
             sink=self.sink,
             cluster_id=lambda: identity.profile.cluster_id,
+            backup_ms=lambda: collector.backup_ms,
             formats=formats,
             topics=settings.all_topics,
             destinations=DestinationKinds(LiveConfig(settings, path, os.environ)),

@@ -25,6 +25,7 @@ from facade.error_tracking.marks.routes import MARK_ROUTES
 from facade.error_tracking.migrations.corrected_kinds import CorrectedKinds
 from facade.error_tracking.notes.routes import NOTE_ROUTES
 from facade.error_tracking.routes import ERROR_ROUTES
+from facade.ingest.api.collector_gaps import CollectorGaps
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.routes import INGEST_ROUTES, POST_MESSAGES
 from facade.invitations.handler_dependencies import InvitationServices
@@ -90,4 +91,4 @@ def adapter_states(client: Client, settings: Config, folder: Path | None) -> dic
 
 def status_parts(client: Client) -> list[StatusPart]:
     """What the features add to the status of the cluster."""
-    return [AlertStatusPart(client), ChangedQueries(client), CorrectedKinds(client)]
+    return [AlertStatusPart(client), ChangedQueries(client), CorrectedKinds(client), CollectorGaps(client)]

@@ -239,6 +239,7 @@ class Report(WireReply, frozen=True, kw_only=True):
         profile: the cluster id and the settings of any server.
         topics: `default`, then each other topic that it declares or stores.
         has_alerts: it stores entries of alert rules, so the messages nodes are worth asking about them.
+        has_gap_reports: it stores collectors' reports of gaps in the log, so the status should read them.
         backup_ms: when the last whole backup of its journal began.
         folder, set_aside: its data folder, and the names of the newest folders that were set aside there.
         strays, first_stray: the number of unlisted files and objects that it keeps, and the path or URL of one.
@@ -286,6 +287,7 @@ class Report(WireReply, frozen=True, kw_only=True):
     unreadable: Reason = ""
     slow_flush_ms: Count = 0
     hanging_flush_ms: Count = 0
+    has_gap_reports: bool = False
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

@@ -574,6 +574,7 @@ class Status(WireReply, frozen=True, kw_only=True):
     Attributes:
         uptime_s: for how long a logging node has been ready without a break.
         is_in_doubt: its data folder may be a copy, so it never uploads to the archive.
+        held: how many records a ready logging node has of each origin in the Ping's session.
     """
 
     service: Name
@@ -581,6 +582,7 @@ class Status(WireReply, frozen=True, kw_only=True):
     members: int = 0
     uptime_s: float | None = None
     is_in_doubt: bool = False
+    held: Vector | None = None
 
 
 class Code(enum.StrEnum):

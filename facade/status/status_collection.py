@@ -182,6 +182,7 @@ class StatusCollector:
     Attributes:
         last: the last status, without events; None before the first collection.
         topics: the state of the topics at the last collection.
+        backup_ms: when the latest backup of any node began, or 0.
         diagnosis: the problems that the last collection has found.
     """
 
@@ -219,6 +220,7 @@ class StatusCollector:
         self.request_rate = RequestRate()
         self.last: ClusterStatus | None = None
         self.topics: list[TopicReport] = []
+        self.backup_ms = 0
         self.diagnosis = Diagnosis()
         self.parts = parts
         self._events: deque[StatusEvent] = deque(maxlen=EVENTS)
@@ -335,6 +337,7 @@ class StatusCollector:
         # A node that copies the files of a peer has no engine yet, and reports no topics.
         opened = {address: report for address, report in reports.items() if report.engine}
         self.topics = topics.combined(opened)
+        self.backup_ms = max((report.backup_ms for report in reports.values()), default=0)
         # These include late replies. A node that is fenced for its slow disk often answers too late for the round.
         recent_reports = self._ask_reports.recent_replies(SLOW_S)
         warnings = [

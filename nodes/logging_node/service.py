@@ -29,6 +29,7 @@ from common.protocol.admin import (
     report,
 )
 from common.protocol.codec import Reply, Request
+from common.protocol.log_message import VectorEntry
 from common.protocol.replication import Digest, ListEntries, ListErasures, Verify
 from common.protocol.requests_and_replies import (
     HOLD_S,
@@ -55,7 +56,7 @@ from common.protocol.snapshot_transfer import FetchRecords, ReadSnapshot, TakeSn
 from common.query.protocol.summary_requests import ScanRequest
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.rpc.server import IN_FLIGHT
-from common.topics import ALERTS_TOPIC
+from common.topics import ALERTS_TOPIC, GAPS_TOPIC
 from nodes.alerts.new_matches_handler import MatchHandler
 from nodes.handlers import disk_forecast, topic_status_reports
 from nodes.handlers.appends import AppendHandler
@@ -291,9 +292,12 @@ class LoggingNode:
 
     async def _ping(self, request: Ping) -> Status:
         """Return this node's state. A ready node first refuses if it lacks records of the request's session."""
+        held = None
         if request.session and self.state() is State.READY:
             # A read of nothing, just for the barrier's check that this node has all that the client has seen.
             await self._barrier.read(request, lambda: asyncio.sleep(0))
+            vector = self._replicator.core.replica.vector
+            held = tuple(VectorEntry(origin, vector.get(origin, 0)) for origin, _upto in request.session)
         members = len(self._map_keeper.members()) if self._map_keeper else 0
         uptime_s = round(self.uptime.seconds(), 3)
         return Status(
@@ -302,6 +306,7 @@ class LoggingNode:
             members=members,
             uptime_s=uptime_s,
             is_in_doubt=bool(self._archiver and self._archiver.is_in_doubt),
+            held=held,
         )
 
     async def _look_up(self, request: Lookup) -> LookupResult:
@@ -328,6 +333,7 @@ class LoggingNode:
         strays = self._journal.repairs.strays
         folder = self._journal.folder
         notes = backup_status.read(folder)
+        stored_topics = await self._journal.stored_topics()
 
         # Paths are encoded and decoded again to replace invalid UTF-8, which could not be sent.
         return report(
@@ -354,7 +360,8 @@ class LoggingNode:
             sealing_reason=sealing_reason[:REASON_CHARACTERS],
             inherited=self._journal.cluster.inherited,
             topics=await topic_status_reports.of_journal(self._journal, size, self._agreement, self._retention),
-            has_alerts=ALERTS_TOPIC in await self._journal.stored_topics(),
+            has_alerts=ALERTS_TOPIC in stored_topics,
+            has_gap_reports=GAPS_TOPIC in stored_topics,
             archive=self._archiver.report(size) if self._archiver else None,
             backup_ms=notes.backup_ms,
             folder=str(folder).encode(errors="replace").decode(),

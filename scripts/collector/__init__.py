@@ -2,6 +2,7 @@
 
 Each source (`file_source`, `journal_source`, `syslog`) offers batches of chunks. `delivery` sends them, and a source's
 position advances only when a server has confirmed the batch. `state` keeps the positions across restarts.
+`log_gaps` notices if a restore has taken stored lines from the log, and `refill` sends them again.
 
 Files are the hard part, because a rotation renames, copies, truncates or compresses them, even while no collector runs.
 So a position does not belong to a path, but to a stream. The modules that read files use these terms:

@@ -44,8 +44,10 @@ class Delivery:
         reports: Reports,
         query: str,
         now: Callable[[], float] = time.time,
+        *,
+        on_stored: Callable[[dict[str, Any], dict[str, Any]], None] = lambda _request, _answer: None,
     ) -> None:
-        self._now = now
+        self._now, self._on_stored = now, on_stored
         self._sources, self._state, self._reports, self._query = sources, state, reports, query
         self._turns = deque(sources)  # the names of the sources; the first is asked next
 
@@ -140,6 +142,7 @@ class Delivery:
         """
         if len(answer.get("chunks", ())) != len(pending["chunks"]):
             raise UnavailableError("the response is not that of a Threefold server")
+        self._on_stored(pending, answer)
         self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
         self._report_problems(pending, answer)
         self._refusal_time_by_query.pop(pending["query"], None)

@@ -104,6 +104,17 @@ def open_journals(
         yield group
 
 
+def position_prefix(folder: str) -> str:
+    """Return how the names of a journal's positions in the state begin. The id of a boot follows."""
+    return f"journal position {json.dumps(folder)} "  # quoted, so that it starts no other's
+
+
+def positions_in(batch_position: Mapping[str, Any]) -> tuple[str, list[Any]]:
+    """Return the folder of a batch's journal, and the last position that the batch reaches in each boot."""
+    [(folder, positions)] = batch_position[_BOOTS_KEY].items()
+    return folder, positions
+
+
 def _with_sorted_fields(entry: bytes) -> bytes:
     """Return a JSON entry with its fields sorted by name. Invalid JSON is returned unchanged.
 
@@ -134,7 +145,7 @@ class Journal(QueuedSource[Position]):
 
         # Load what the previous run has saved: the position in each boot, where finished boots end, and leftover
         # entries.
-        self._position_prefix = f"journal position {json.dumps(folder)} "  # quoted, so that it starts no other's
+        self._position_prefix = position_prefix(folder)
         self._positions = {saved[0]: Position(*saved) for saved in state.load_all(self._position_prefix)}
         self._ends: dict[str, str] = state.load(f"journal ends {folder}", {})
         self._leftover: list[str] = state.load(f"journal left {folder}", [])  # as in a chunk

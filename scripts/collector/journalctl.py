@@ -202,6 +202,12 @@ def header_of(file: Path) -> Header | None:
     return Header(boot.hex(), sequence.hex(), first_number, last_number) if entries else None
 
 
+def cursor_in(entry: bytes) -> Cursor | None:
+    """Return the cursor of an entry in JSON, unless it was cut off."""
+    match = _CURSOR.search(entry)
+    return Cursor.parse(match[1].decode(errors="replace")) if match else None
+
+
 def running_boot() -> str:
     return BOOT_ID.read_text().strip().replace("-", "") if BOOT_ID.exists() else ""
 

@@ -53,12 +53,17 @@ def choose_positions(state: State, urls: Sequence[str], ask_id: Callable[[], str
 class LogBinding:
     """Saves which log answers, and reports if that may not be the one which has the earlier lines.
 
+    It reports nothing while the collector `has_receipts` for all of them, as `log_gaps` then knows what is missing.
+
     Attributes:
         cluster_id: the last known id, or "".
     """
 
-    def __init__(self, state: State, reports: Reports, urls: Sequence[str]) -> None:
+    def __init__(
+        self, state: State, reports: Reports, urls: Sequence[str], *, has_receipts: Callable[[], bool] = bool
+    ) -> None:
         self._state, self._reports, self._urls = state, reports, list(urls)
+        self._has_receipts = has_receipts
         self._saved: dict[str, Any] | None = state.load(LOG)
         self.cluster_id: str = self._saved["id"] if self._saved else ""
         self._reported_ids: set[str] = set()  # Founders of a new cluster may disagree for a while.
@@ -68,7 +73,12 @@ class LogBinding:
         log: dict[str, Any] = {"id": cluster_id or self.cluster_id, "urls": self._urls}
         if log == self._saved:
             return
+        if not self._has_receipts():
+            self._report_change(cluster_id)
+        self._saved, self.cluster_id = log, log["id"]
+        self._state.set(LOG, log)
 
+    def _report_change(self, cluster_id: str) -> None:
         advice = (
             "To send the files again, run its `threefold collect` command with `--once --again`. To send the journal "
             f"too, stop it instead, run `rm {shlex.quote(str(self._state.folder))}/state.*`, and start it"
@@ -91,8 +101,6 @@ class LogBinding:
                 f"cannot tell whether {self._urls[0]} has the same log as {self._saved['urls'][0]}, so this collector "
                 f"continues where it stopped. {advice}"
             )
-        self._saved, self.cluster_id = log, log["id"]
-        self._state.set(LOG, log)
 
 
 def _is_same_log(first_id: str, second_id: str) -> bool:

@@ -13,6 +13,7 @@ from .fields_from_path import report_other_drivers
 from .file_listing import REPEAT, Origin
 from .file_source import Files
 from .journal_source import JournalOptions, open_journals
+from .known_file_streams import Catalog
 from .options import DOCKER_FOLDER
 from .parsing_advice import Advice
 from .problem_reports import Reports
@@ -31,7 +32,7 @@ class Inputs(NamedTuple):
         sources: by the names that saved requests have. Unused kinds exist too, for the request of a previous run.
         listeners: the sources that must be stopped before the end, because only memory has their input.
         queries: each query string that the sources use, with the plan's name of the first that does.
-        advice, handover: those of the files.
+        advice, handover, streams: those of the files.
     """
 
     sources: dict[str, Source]
@@ -39,6 +40,7 @@ class Inputs(NamedTuple):
     queries: dict[str, str]
     advice: Advice
     handover: Handover
+    streams: Catalog
 
 
 def open_inputs(
@@ -136,7 +138,7 @@ def open_inputs(
         "journal": stack.enter_context(open_journals(journals, state, reports, follows=follows)),
         "syslog": Group(listeners, partial(_listener_of, listeners)),
     }
-    return Inputs(sources, listeners, queries, advice, handover)
+    return Inputs(sources, listeners, queries, advice, handover, tracker.streams)
 
 
 def _listener_of(listeners: list[Syslog], batch: Batch) -> Syslog | None:

@@ -29,6 +29,7 @@ MAX_DISCOVER_S = 86_400  # Sources ignores older reports.
 PORTS = range(1, 65_536)
 
 _AGAIN_EXAMPLE = "threefold collect --once --again '/var/log/shop/app.log*'"
+_REFILL_EXAMPLE = f"threefold collect --refill --state {SERVICE_STATE}"
 _SIZE = re.compile(r"(?i)([0-9]{1,15}(?:\.[0-9]{1,9})?) ?(?:([kmgt])(i?)b?|b)|0")
 
 
@@ -71,6 +72,8 @@ OPTIONS = (
     Option("--topic", "NAME", "Store in this topic; by default the token's first one, else `default`."),
     Option("--once", "", "Store the existing lines, and exit."),
     Option("--again", "", "With --once: store the files again from the start, with their collector's options."),
+    Option("--refill", "", "After a restore: send the lines again that the log lacks, for the collector of --state."),
+    Option("--no-refill", "", "After a restore: leave that gap in the log, and end the reports about it."),
 )
 
 
@@ -103,6 +106,8 @@ class Settings:
     recheck: Sequence[str] = ()
     environment: str | None = None
     encoding: str | None = None
+    refill: bool = False
+    no_refill: bool = False
 
     def __post_init__(self) -> None:
         texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())
@@ -110,6 +115,11 @@ class Settings:
             raise ValueError("a pattern or the value of an option is empty")
         if any(isinstance(text, str) and "\0" in text for text in texts):  # No path can have one.
             raise ValueError("a pattern or the value of an option has a NUL character")
+        if self.refill or self.no_refill:
+            given = [name for name, value in vars(self).items() if value and name not in ("state", "once")]
+            if len(given) > 1:
+                raise ValueError(f"--refill and --no-refill use the collector's own options, as in: {_REFILL_EXAMPLE}")
+            return
         if self.again and not self.once:
             raise ValueError(f"--again needs --once, or each restart would store everything again: {_AGAIN_EXAMPLE}")
         if self.again and any(getattr(self, key) for key in NO_FILES):

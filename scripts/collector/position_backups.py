@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from .heartbeat import CAUGHT_UP_AT
 from .known_file_streams import Catalog
 from .log_binding import LOG, SHELF
+from .log_gaps import REPORTER
 from .state import State, StateError
 
 ATTEMPTS = 100
@@ -35,19 +36,19 @@ class Backlog(NamedTuple):
 
 def read_positions(folder: Path) -> dict[str, Any]:
     """Return all values in a state folder. Raises StateError and OSError."""
-    with _copy_of(folder) as state:
+    with copy_of(folder) as state:
         return state.load_rest()
 
 
 def read_backlog(folder: Path) -> Backlog:
     """Return how far the collector that uses a state folder is behind. Raises StateError and OSError."""
-    with _copy_of(folder) as state:
+    with copy_of(folder) as state:
         unsent_bytes = sum(stream.unsent_bytes for stream in Catalog(state) if not stream.gone_at)
         return Backlog(state.load(CAUGHT_UP_AT), unsent_bytes)
 
 
 @contextmanager
-def _copy_of(folder: Path) -> Iterator[State]:
+def copy_of(folder: Path) -> Iterator[State]:
     """Open a consistent, recent copy of a state folder, even while a collector is using it.
 
     It takes no lock, and writes nothing to that folder.
@@ -81,6 +82,7 @@ def rewind(folder: Path, positions: dict[str, Any], refill_id: str) -> None:
         values = dict.fromkeys(present) | positions | {REFILL: refill_id}
         # The restored log may have another id and other URLs, so the positions adopt the first log that they meet.
         values |= {LOG: None, SHELF: present.get(SHELF)}
+        values[REPORTER] = present.get(REPORTER)  # With it, the collector can end the status's warning about a gap.
         # A pattern that was added later keeps its first use. As a new one, it would pass over its rotated files.
         for name in ("patterns", "since", "first since"):
             values[name] = present.get(name, {}) | positions.get(name, {})

@@ -40,6 +40,7 @@ class Reports(Source):
 
     Attributes:
         has_failures: something was lost, or could not be read.
+        has_unreadable_input: something could not be read.
     """
 
     def __init__(self, state: State, clock: Callable[[], float] = time.monotonic) -> None:
@@ -49,7 +50,7 @@ class Reports(Source):
         self._printed = _Throttle(PRINT_AGAIN_S, clock)
         self._stored = _Throttle(STORE_AGAIN_S, clock)
         self._lock = threading.Lock()
-        self.has_failures = False
+        self.has_failures = self.has_unreadable_input = False
         if state.may_lack_commits:
             self.doubt("the machine went down while the collector ran, so its last lines may be stored twice")
 
@@ -59,6 +60,14 @@ class Reports(Source):
         self.say(f"error: {text}")
         self._queue("losses", self._losses, text)
 
+    def lasting_loss(self, text: str, *, is_new: bool) -> None:
+        """Report a loss that lasts until the user acts. It is stored once, and printed again every PRINT_AGAIN_S."""
+        self.has_failures = True
+        if self._printed.allows(text):
+            self.say(f"error: {text}")
+        if is_new:
+            self._queue("losses", self._losses, text)
+
     def doubt(self, text: str) -> None:
         """Print and store a warning: something may be missing, or stored twice."""
         self.say(f"warning: {text}")
@@ -66,7 +75,7 @@ class Reports(Source):
 
     def unreadable(self, name: str, reason: object) -> None:
         """Print and store a warning about input that cannot be read. It may be called at every attempt."""
-        self.has_failures = True
+        self.has_failures = self.has_unreadable_input = True
         text = f"cannot read {name}: {getattr(reason, 'strerror', None) or reason}"
         self.warn(text)
         if self._stored.allows(text):

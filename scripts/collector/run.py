@@ -21,13 +21,16 @@ from ..client.connection import BACKOFF, Connection
 from ..client.errors import Error, NoServerError, RefusedError, UnavailableError
 from ..client.idempotency_keys import new_key
 from ..client.zones import machine_zone
+from . import refill
 from .delivery import Delivery
 from .heartbeat import Heartbeat
 from .log_binding import LogBinding, choose_positions
+from .log_gaps import GapWatch
 from .opening_sources import Inputs, open_inputs
 from .options import Settings
 from .parsing_advice import POINTER
 from .problem_reports import RETRYING, Reports
+from .receipts import Receipts
 from .saved_options import SavedOptions
 from .server_url_updates import KnownHosts
 from .source_settings import Plan, plan_of
@@ -56,6 +59,8 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
     plan = settings if isinstance(settings, Plan) else plan_of(vars(settings))
     general = plan.general
     _raise_open_file_limit()
+    if general.refill or general.no_refill:
+        return _close_gaps(connection, plan)
 
     # Open the state and the inputs, and build the loop. `--again` uses a state that is never saved.
     with ExitStack() as stack:
@@ -67,13 +72,17 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         reports = Reports(state)
         if is_new_log:
             reports.say(f"{connection!r} has another log than this collector has sent to, so its lines are sent again")
-        binding = LogBinding(state, reports, urls)
+        receipts = Receipts(state)
+        stack.callback(receipts.finish)
+        binding = LogBinding(state, reports, urls, has_receipts=receipts.cover_all_lines)
         _warn_of_unknown_zone(plan, reports)
         options = SavedOptions(
             state.folder, plan.flags.file_flags() if plan.flags and not general.again else {}, reports
         )
         inputs = open_inputs(plan, state, reports, stack, lambda: binding.cluster_id, token_topic=options.token_topic)
-        delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
+        gaps = GapWatch(receipts, inputs.streams, state, reports, general.query())
+        sources = {**inputs.sources, "reports": reports}
+        delivery = Delivery(sources, state, reports, general.query(), on_stored=gaps.note_stored)
         heartbeat_s = None if general.again else general.heartbeat_s()  # it would hide a dead regular collector
         heartbeat = Heartbeat(heartbeat_s, general.query(), inputs.sources.values(), state, reports)
         hosts = KnownHosts(connection, state, reports)
@@ -85,15 +94,11 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
             reports,
             discovery=Discovery(plan, reports),
             hosts=hosts,
+            gaps=None if general.again else gaps,  # It has no state in which a refill could find a gap.
             on_cluster_id=binding.meet,
             on_answer=options.note_answer,
         )
-        stack.callback(loop.close)
-
-        # These signals end the loop gracefully. The previous handlers are restored on exit.
-        for number in (signal.SIGTERM, signal.SIGINT):
-            previous_handler = signal.signal(number, loop.stop)
-            stack.callback(signal.signal, number, previous_handler)
+        _stop_at_signals(loop, stack)
         with suppress(StateError):  # the loop reports it, and tries again
             state.commit()  # the time of --since holds from here on, however long the first listing takes
         delivery.poll()
@@ -113,6 +118,30 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         loop.run(once=general.once)
 
         return _finish(plan, inputs, delivery, reports)
+
+
+def _close_gaps(given: Connection, plan: Plan) -> int:
+    """Run `--refill` or `--no-refill`, and return the exit code."""
+    folder = plan.general.state_folder()
+    connection = refill.collectors_connection(given, folder)
+
+    def send(delivery: Delivery, state: State, reports: Reports) -> None:
+        no_heartbeat = Heartbeat(None, "", [], state, reports)
+        hosts = KnownHosts(connection, state, reports)
+        loop = _Loop(connection, delivery, no_heartbeat, [], reports, discovery=Discovery(plan, reports), hosts=hosts)
+        with ExitStack() as stack:
+            _stop_at_signals(loop, stack)
+            loop.run(once=True)
+
+    return refill.close_gaps(folder, partial(_ask_each_facade, connection), send, fills=plan.general.refill)
+
+
+def _stop_at_signals(loop: "_Loop", stack: ExitStack) -> None:
+    """Let SIGTERM and SIGINT end a loop gracefully. `stack` closes the loop, and restores the previous handlers."""
+    stack.callback(loop.close)
+    for number in (signal.SIGTERM, signal.SIGINT):
+        previous_handler = signal.signal(number, loop.stop)
+        stack.callback(signal.signal, number, previous_handler)
 
 
 def _wait_for_cluster_id(connection: Connection, general: Settings) -> str:
@@ -197,6 +226,7 @@ class _Loop:
         *,
         discovery: Discovery,
         hosts: KnownHosts,
+        gaps: GapWatch | None = None,
         on_cluster_id: Callable[[str], object] = str,
         on_answer: Callable[[str, Mapping[str, Any]], None] | None = None,
     ) -> None:
@@ -204,6 +234,7 @@ class _Loop:
         self._listeners, self._reports = listeners, reports
         self._discovery = discovery
         self._hosts = hosts
+        self._gaps = gaps
         self._on_cluster_id = on_cluster_id
         self._on_answer = on_answer
         self._stop_deadline_s = math.inf  # A signal sets this to the time by which the loop must end.
@@ -268,6 +299,7 @@ class _Loop:
                 self._heartbeat.send_if_due(self._post)
                 self._discovery.send_if_due(self._post)
                 self._hosts.refresh_if_due(self._wait_for)
+                self._check_for_gaps()
             try:
                 # Gathering means waiting briefly for more lines, so that requests are fewer and larger. But once it has
                 # begun to send, it goes on until no source has a batch.
@@ -282,6 +314,7 @@ class _Loop:
                         continue  # there may be more, so it does not sleep
                     if once and self._delivery.is_drained():
                         self._heartbeat.send_if_due(self._post)
+                        self._check_for_gaps(is_last_chance=True)
                         return
             except Error as error:
                 if once and now_s - succeeded_s > ONCE_S:
@@ -291,6 +324,10 @@ class _Loop:
                 retry_after_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
                 retry_at_s = time.monotonic() + max(retry_after_s, next(pauses))
             time.sleep(max(0.0, poll_at_s - time.monotonic()))
+
+    def _check_for_gaps(self, *, is_last_chance: bool = False) -> None:
+        if self._gaps:
+            self._gaps.check_if_due(self._post, is_last_chance=is_last_chance)
 
     def _warn_of_retry(self, error: Error) -> None:
         """Report that a request has failed and will be retried: as an outage if no server is available."""

@@ -35,6 +35,12 @@ def save(state: State, members: dict[str, Any]) -> None:
     state.set(f"context {stream_id}", context | {"id": stream_id, "marks": latest_marks})
 
 
+def peek_offset(state: State, stream_id: str) -> int | None:
+    """Return the saved offset of a stream that is not loaded yet, or None if there is no such stream."""
+    context = state.peek(f"context {stream_id}")
+    return context["offset"] if context else None
+
+
 def delete(state: State, stream_id: str) -> None:
     for kind in ("stream", "context", "preamble"):
         state.set(f"{kind} {stream_id}", None)

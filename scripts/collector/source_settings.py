@@ -29,7 +29,7 @@ PROCESS_KEYS = ("state", "heartbeat", "discover", "keep_deleted", "once")  # all
 COMMAND_LINE = "the command line"  # the name of the source that consists of its patterns
 
 _OPTIONS = {option.key: option for option in (Option("--patterns", "PATTERN", "", is_repeated=True), *OPTIONS)}
-del _OPTIONS["sources"], _OPTIONS["again"]
+del _OPTIONS["sources"], _OPTIONS["again"], _OPTIONS["refill"], _OPTIONS["no_refill"]
 _SYNONYMS = {"fields": "field", "sources": "source"}  # a table reads better with the plural
 # Likely wrong keys, each with the key to suggest.
 _LIKELY_MISTAKES = {"zone": "tz", "timezone": "tz", "time_zone": "tz", "charset": "encoding"} | dict.fromkeys(

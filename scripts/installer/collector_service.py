@@ -22,7 +22,15 @@ from ..collector import options
 from ..collector.file_listing import is_excluded, matches_path
 from ..collector.options import SERVICE_STATE as STATE
 from ..collector.problem_reports import NO_HEARTBEAT, RETRYING, STORED_AGAIN
-from ..machine.files_programs_systemd import SETTINGS, SOURCES, UNITS, Machine, SetupError
+from ..machine.files_programs_systemd import (
+    COLLECTOR_ENVIRONMENT,
+    SETTINGS,
+    SOURCES,
+    UNITS,
+    Machine,
+    SetupError,
+    variables_in,
+)
 from ..machine.service_installation import TEMPORARY, plan_program
 from ..machine.setup_plan import HIDDEN, SetupPlan, ask_secret, say
 from .invitation_codes import refuse_code_in
@@ -30,7 +38,7 @@ from .source_selection import SourceTable, find_sources, name_of, source_for
 from .unit_templates import template
 
 UNIT = "threefold-collect.service"
-ENVIRONMENT = f"{SETTINGS}/collect.env"
+ENVIRONMENT = COLLECTOR_ENVIRONMENT
 CERTIFICATES = f"{SETTINGS}/server-ca.pem"
 HISTORY_DAYS = 30  # how far back a new collector reads, and the default retention
 DISCOVER = 'discover = "1m"'
@@ -240,7 +248,7 @@ def environment_text(url: str, token: str, ca_file: str) -> str:
 
 
 def read_variables(machine: Machine) -> Mapping[str, str]:
-    return {name: value.strip("\"' ") for name, value in re.findall(r"(?m)^(\w+)=(.*)", machine.read(ENVIRONMENT))}
+    return variables_in(machine.read(ENVIRONMENT))
 
 
 def save_token(machine: Machine, token: str) -> None:

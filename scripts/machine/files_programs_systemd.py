@@ -17,6 +17,7 @@ from pathlib import Path
 from ..client.errors import Error
 
 SETTINGS = "/etc/threefold"
+COLLECTOR_ENVIRONMENT = f"{SETTINGS}/collect.env"
 SOURCES = f"{SETTINGS}/sources.toml"
 UNITS = "/etc/systemd/system"
 JOURNAL_LINES = 12  # of a failed unit, in an error
@@ -185,3 +186,8 @@ class Machine:
     def journal_of(self, unit: str) -> str:
         lines = self.run("journalctl", f"--unit={unit}", f"--lines={JOURNAL_LINES}", "--output=cat")
         return f"`journalctl -u {unit}` ends with:\n{lines}"
+
+
+def variables_in(text: str) -> dict[str, str]:
+    """Return the variables in the text of a unit's EnvironmentFile."""
+    return {name: value.strip("\"' ") for name, value in re.findall(r"(?m)^(\w+)=(.*)", text)}

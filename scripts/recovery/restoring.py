@@ -110,6 +110,8 @@ class RestoreCommand:
         has_positions = os.path.lexists(os.path.realpath(self._source) + last_restore_record.POSITIONS_SUFFIX)
         if has_positions and "--merge" not in self._flags:
             note("to collect the lines since the backup again, start the host with `sudo threefold setup --refill`")
+        elif "--merge" not in self._flags:
+            note("after the start, `threefold status` names each collector whose lines are missing, and its command")
         if outcome.gaps:
             show_gaps(outcome.gaps)
             raise FatalError(

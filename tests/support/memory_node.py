@@ -28,6 +28,7 @@ from common.protocol.requests_and_replies import (
     Tail,
 )
 from common.query.protocol.tables import Tabulate, Tabulated
+from common.topics import GAPS_TOPIC
 from nodes.handlers import appends
 from nodes.query.query_engine import Scanner
 from nodes.storage.db import checksums
@@ -88,6 +89,12 @@ class MemoryNode:
         self.journal = copy.copy(self.tables.journal)
         self.journal.name = str(uuid.uuid4())
 
+    def restart_as(self, incarnation):
+        """Number further records under another origin."""
+        self.incarnation, self._sequence = incarnation, 0
+        self.tables.nodes[incarnation] = self.address
+        self.tables.run_here(lambda connection: add_incarnation(connection, incarnation, self.address))
+
     def stop(self):
         """Answer each Tail at once from now on."""
         with self.tables.changed:
@@ -101,9 +108,14 @@ class MemoryNode:
             return Failure(code=Code.BEHIND, reason=f"{self.address} has less than this session has seen")
         match request:
             case Ping():
-                return requests_and_replies.Status(service="logging-service", state=State.READY)
+                held = tuple(VectorEntry(origin, self.tables.vector.get(origin, 0)) for origin, _upto in session)
+                return requests_and_replies.Status(service="logging-service", state=State.READY, held=held or None)
             case Inspect():
-                return report("logging-service", State.READY, engine="memory", messages=len(self.tables.texts))
+                has_gap_reports = GAPS_TOPIC in await self.journal.stored_topics()
+                messages = len(self.tables.texts)
+                return report(
+                    "logging-service", State.READY, engine="memory", messages=messages, has_gap_reports=has_gap_reports
+                )
             case Lookup(name=name) if name == HEALTH:
                 return Health(self._now_ms(), free_bytes=10**11).result()
             case Append():

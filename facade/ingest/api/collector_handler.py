@@ -9,14 +9,17 @@ from typing import Annotated
 
 import falcon
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
+from common import ids
 from common.errors import KeyConflictError
+from common.protocol.log_message import Vector
 from common.text.bytes_to_text import codec_of_lines
 from common.text.durations import NS_PER_MS
 from common.topics import shown_name
 from facade.api import query_string
 from facade.api.write_route_helpers import set_dropped_header
+from facade.ingest.api import collector_gaps
 from facade.ingest.api.autodetect_handler import added_fields, timestamps_of
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.http_upload_adapter import (
@@ -27,7 +30,10 @@ from facade.ingest.api.http_upload_adapter import (
 )
 from facade.ingest.api.schema import DroppedCount
 from facade.ingest.protocols.body_formats import Format, FormatOptions
-from facade.ingest.protocols.collector_chunks import ChunkReader, ChunkResult
+from facade.ingest.protocols.collector_chunks import COLLECTOR_HOST, ChunkReader, ChunkResult
+from facade.ingest.protocols.collector_receipts import ReceiptCheck
+
+_Numbers = dict[str, int]  # of records, by their origin
 
 
 class CollectResult(Struct, frozen=True):
@@ -39,6 +45,10 @@ class CollectResult(Struct, frozen=True):
     differing: Annotated[int, Meta(description="Those that were stored in another form")] | UnsetType = UNSET
     dropped: DroppedCount | UnsetType = UNSET
     topic: Annotated[str, Meta(description="The topic of the records, if the cluster has topics")] | UnsetType = UNSET
+    receipt: Annotated[_Numbers, Meta(description="The log has the records while it holds these")] | UnsetType = UNSET
+    held: Annotated[_Numbers, Meta(description="For `check`; absent if the log may be incomplete")] | UnsetType = UNSET
+    backup_age_s: Annotated[float, Meta(description="For `check`: since the last backup began")] | UnsetType = UNSET
+    is_reported: Annotated[bool, Meta(description="For `check`: the status has its report")] | UnsetType = UNSET
 
 
 def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -72,6 +82,7 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
         )
     )
 
+    seen_before = services.client.session.vector
     earlier_records = 0  # in the batches before the current one
     stored = 0
     differing = 0
@@ -97,5 +108,35 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     result = CollectResult(
         stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET, topic
     )
+    if result.stored:
+        result = structs.replace(result, receipt=_receipt(seen_before, services.client.session.vector))
+    if reader.check:
+        result = _with_check(result, reader.check, services, request)
     response.data = msgspec.json.encode(result)
     return partial(msgspec.json.encode, result)
+
+
+def _receipt(seen_before: Vector, seen_now: Vector) -> _Numbers:
+    """Return the entries of this facade's session that cover a request, given the session before and after it.
+
+    New records have advanced their origins. If none has advanced, an earlier attempt has stored them in any origin.
+    """
+    advanced = set(seen_now).difference(seen_before)
+    return {str(origin): upto for origin, upto in sorted(advanced or seen_now)}
+
+
+def _with_check(
+    result: CollectResult, check: ReceiptCheck, services: IngestServices, request: falcon.Request
+) -> CollectResult:
+    """Answer a collector's question about its receipts, and store its report of a gap."""
+    if check.origins:
+        held = collector_gaps.held_records(services.client, check.origins)
+        if held is not None:
+            result = structs.replace(result, held={str(origin): upto for origin, upto in held.items()})
+        if backup_ms := services.backup_ms():
+            result = structs.replace(result, backup_age_s=(ids.now_ms() - backup_ms) / 1_000)
+    if check.report:
+        host = str(added_fields(request).get(COLLECTOR_HOST, ""))
+        collector_gaps.store_report(services.client, check.report, host, request.context.timing)
+        result = structs.replace(result, is_reported=True)
+    return result

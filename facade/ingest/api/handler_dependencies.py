@@ -18,9 +18,11 @@ class IngestServices(Services):
         sink: stores what clients post.
         abandoned_uploads: answers the retries of batches whose clients have timed out.
         cluster_id: returns the id of the cluster, by which a collector recognises its log.
+        backup_ms: returns when the latest known backup began, or 0.
     """
 
     maker: MessageMaker
     sink: Sink
     abandoned_uploads: AbandonedUploads = field(default_factory=AbandonedUploads)
     cluster_id: Callable[[], str] = str
+    backup_ms: Callable[[], int] = int

@@ -57,6 +57,7 @@ from facade.ingest.parsing.misdecoded_lines import with_encoding_notes
 from facade.ingest.parsing.record_text_parser import LineReader, SlicedLine
 from facade.ingest.parsing.systemd_journal_multiline import join_entries
 from facade.ingest.parsing.wrong_time_zone_detection import depends_on_zone, with_zone_notes
+from facade.ingest.protocols.collector_receipts import ReceiptCheck
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord, ParsedBatch, gathered
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
@@ -146,6 +147,7 @@ class CollectRequest(Struct, frozen=True):
 
     key: Annotated[str, Meta(pattern="^[0-9a-f]{32,64}$", description="Random; the same only in an exact repeat")]
     chunks: Annotated[list[FileChunk], Meta(max_length=10_000)]
+    check: ReceiptCheck | UnsetType = UNSET
 
 
 class Preamble(Struct, omit_defaults=True):
@@ -232,6 +234,7 @@ class ChunkReader:
         self._defaults = defaults
         self._since_ns = since_ns
         self._codec = codec
+        self.check = request.check
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False, formats=formats)
 
         self._keys = _record_keys(request.key)

@@ -1,8 +1,9 @@
 """Implements `threefold setup --refill`: after a restore, the collector sends again the lines that the backup lacks.
 
-Each daily backup first saves the collector's read positions. All lines before them were acknowledged, so each backup
-that begins later has those lines. A refill therefore rewinds the collector to the last positions that were saved before
-the restored backup.
+It starts the host and the collector. A collector knows from its receipts what the log lacks, so it usually only needs
+`threefold collect --refill`. But a new machine has no receipts. For that case, each daily backup first saves the
+collector's read positions. All lines before them were acknowledged, so each backup that begins later has those lines.
+The collector is then rewound to the last positions that were saved before the restored backup.
 """
 
 import json
@@ -17,6 +18,7 @@ from common import ids
 from common.text.durations import rough_duration
 from scripts.collector.delivery import REQUEST_BYTES
 from scripts.collector.position_backups import REFILL, read_backlog, read_positions, rewind
+from scripts.collector.receipts import RECEIPTS_SINCE
 from scripts.installer import collector_service
 from scripts.installer.host.collector_after_restore import reconnect_collector
 from scripts.installer.host.daily_backup_timer import DailyBackup
@@ -29,6 +31,7 @@ from scripts.shared.local_systemd_service import UNIT, LocalHost
 KEPT_POSITIONS = 7  # A restore from a copied backup, or from another host's backup, may need older positions.
 CATCH_UP_S = 600
 MANUAL = "docs/operate/backup.md"
+MAY_RETURN = "erased lines may return, if the files or the journal still have them: erase them again afterwards"
 
 
 class SavedPositions(NamedTuple):
@@ -66,7 +69,7 @@ def save_positions(machine: Machine, backup: str) -> None:
 
 
 def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) -> str:
-    """Add the steps that rewind the collector to the restored backup, and start the host and the collector.
+    """Add the steps that start the host and the collector, and send the lines since the restored backup again.
 
     Returns the summary to print afterwards. `backup_time` is given if the backup was restored on another host.
     Otherwise the time comes from this host's record of its last restore.
@@ -94,16 +97,19 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
 
     state = machine.path(collector_service.state_folder(machine))
     present = read_positions(state)
-    # Do not rewind twice for one restore. But an empty data folder means that the log was lost once more, perhaps with
-    # the same backup restored elsewhere.
-    if present.get(REFILL) == refill_id and not is_wiped:
+    has_receipts = RECEIPTS_SINCE in present and 1_000 * present[RECEIPTS_SINCE] <= until_ms
+    if has_receipts:
+        plan.note(MAY_RETURN)
+    elif present.get(REFILL) == refill_id and not is_wiped:
+        # Do not rewind twice for one restore. But an empty data folder means that the log was lost once more, perhaps
+        # with the same backup restored elsewhere.
         plan.note("the collector was already rewound for this restore, so it only continues")
     else:
         saved = _choose_positions(machine, backups, until_ms, is_new_machine=not present)
         since = ids.text_of_ms(saved.time_ms)
         plan.add(f"stop {collector_service.UNIT}", partial(machine.run, "systemctl", "stop", collector_service.UNIT))
         plan.add(f"rewind it to its positions of {since}", partial(rewind, state, _load(machine, saved), refill_id))
-        plan.note("erased lines may return, if the files or the journal still have them: erase them again afterwards")
+        plan.note(MAY_RETURN)
         overlap = rough_duration(max(1, (until_ms - saved.time_ms) / 1_000))
         plan.note(f"lines that arrived while the backup began are stored twice: those of at least {overlap}")
         if machine.is_active(UNIT):
@@ -116,16 +122,28 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
     plan.add(f"start {UNIT}", partial(machine.start, UNIT))
     plan.add("wait until the host is in sync", host.wait_until_in_sync)
     plan.add("check the collector's URLs and token", partial(reconnect_collector, machine, host))
-    plan.add(f"start {collector_service.UNIT}, and wait until it has caught up", partial(_catch_up, machine, state))
-
-    summary = "The collector is running, and continues from the positions of the backup."
-    summary += f"\nThis refills only the lines of this machine. For machines that only send, see {MANUAL}"
+    if has_receipts:
+        plan.add(f"start {collector_service.UNIT}", partial(collector_service.start, machine))
+        plan.add("send again what the log lacks", partial(_fill_gaps, machine, host))
+        summary = "The collector is running, and the log has its lines again."
+    else:
+        plan.add(f"start {collector_service.UNIT}, and wait until it has caught up", partial(_catch_up, machine, state))
+        summary = "The collector is running, and continues from the positions of the backup."
+    summary += "\nThis refills only the lines of this machine. `threefold status` names the command for each other one."
     if host.has_peers() and not backup_time:
         command = f"sudo threefold setup --refill --backup-time {ids.text_of_ms(until_ms)}"
         # Also in the plan, because a step may fail, or need the other hosts, as with `min_in_sync = 2`.
         plan.note(f"once this host has started, start each other one with `{command}`")
         summary += f"\nOn each other host:  {command}"
     return summary
+
+
+def _fill_gaps(machine: Machine, host: LocalHost) -> None:
+    """Run `collect --refill` with the collector's connection. Raises SetupError, also if lines are lost for good."""
+    state = collector_service.state_folder(machine)
+    machine.run(
+        host.program, "collect", "--refill", "--state", state, variables=collector_service.read_variables(machine)
+    )
 
 
 def _list_saved_positions(machine: Machine, backup: str) -> list[SavedPositions]:

@@ -1,0 +1,39 @@
+"""Defines what a collector sends to `POST /v1/collect` to learn whether the log still has its lines.
+
+A *receipt* is the part of the log's version vector that covers the records of a request: for some origins, each of
+which is one run of a logging node, the number of a record. A log that has fewer records of such an origin has gone back
+in time, as after a restore. The collector keeps its receipts, so it can work out which lines are missing.
+"""
+
+from typing import Annotated
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.protocol.log_message import Incarnation
+
+MAX_ORIGINS = 5_000
+LAST_SECOND = 2**33  # in the year 2242
+
+_Seconds = Annotated[int, Meta(ge=0, le=LAST_SECOND)]
+
+
+class ReportedGap(Struct, frozen=True):
+    """The log lacks lines that a collector has sent between two times, in seconds since 1970."""
+
+    from_s: _Seconds
+    until_s: _Seconds
+
+
+class GapReport(Struct, frozen=True):
+    """What the cluster's status should say about a collector."""
+
+    collector: Annotated[str, Meta(pattern="^[0-9a-f]{16,64}$", description="Random; the same in each of its reports")]
+    folder: Annotated[str, Meta(pattern="^/", max_length=4_096, description="Its state folder")]
+    gap: Annotated[ReportedGap | None, Meta(description="null ends the warning")] = None
+
+
+class ReceiptCheck(Struct, frozen=True):
+    """Asks how many records of the origins in earlier receipts the log has."""
+
+    origins: Annotated[list[Incarnation], Meta(max_length=MAX_ORIGINS)] = []
+    report: GapReport | UnsetType = UNSET

@@ -1,0 +1,232 @@
+"""Remembers which lines were stored under which receipt, so that the collector can tell what a restored log lacks.
+
+A server answers each request with a *receipt*: the numbers that its records have reached in some *origins*, each of
+which is one run of a logging node. A restore cuts the origins short. So a receipt with a higher number than the log now
+holds stands for lost lines. No clock takes part in that, and it holds for any way in which a log goes back in time.
+
+A *span* has the receipts of consecutive requests, and the range of each file or boot that they have stored. Older spans
+are joined, so that their number stays small. A joined span is lost as a whole or not at all, which can only make a
+refill send too much. The spans around the time of a backup stay apart, because that is where a restore cuts.
+
+The spans of the last minutes are only in memory, to spare the disk. The state has just their starts and their joint
+receipt, from which the next run makes one span after a kill.
+"""
+
+import secrets
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from . import sent_ranges
+from .sent_ranges import Ranges
+from .state import State
+
+IN_MEMORY_S = 600.0  # A span stays in memory for one or two times this long.
+MAX_IN_MEMORY = 2_000
+APART_S = 60.0  # Younger spans are never joined, because a server may not have told of a backup yet.
+AGE_SHARE = 1 / 8  # A joined span covers at most this share of its age, so a year takes about 100 spans.
+# A backup copies the log within this time after it began. The margin before it allows for the response's delay.
+BEFORE_BACKUP_S, AFTER_BACKUP_S = 2.0, 10.0
+MAX_BACKUPS = 30
+# In the state: the time since which all stored lines have receipts. It is 0 if they all do, and absent if none do.
+RECEIPTS_SINCE = "receipts since"
+
+_SPAN, _STARTS, _LATEST, _BACKUPS = "span ", "unsaved spans", "unsaved receipt", "backup times"
+
+Receipt = dict[str, int]  # by origin
+
+
+@dataclass
+class Span:
+    """What consecutive requests have stored, between two times in seconds since 1970.
+
+    Attributes:
+        number: orders the spans.
+        gap_id: random if the log lacks some of its lines, and otherwise "".
+    """
+
+    number: int
+    from_s: float
+    until_s: float
+    receipt: Receipt
+    ranges: Ranges
+    gap_id: str = ""
+
+
+class Receipts:
+    """The spans of one collector. Create it before the sources load their positions from the state."""
+
+    def __init__(self, state: State, now: Callable[[], float] = time.time) -> None:
+        self._state, self._now = state, now
+        self.is_known: Callable[[str], bool] = lambda _id: True  # whether the stream with an id is still known
+        self._saved = sorted((Span(**saved) for saved in state.load_all(_SPAN)), key=lambda span: span.number)
+        self._recent: list[Span] = []
+        self._starts: dict[str, sent_ranges.Place] = {}  # of the ranges in `_recent`
+        self._latest: Receipt = {}  # of all in `_recent`
+        self._backups_s: list[float] = state.load(_BACKUPS, [])
+
+        is_first_start = state.peek("patterns") is None
+        self.since_s: float | None = state.load(RECEIPTS_SINCE, 0 if is_first_start else None)
+        state.set(RECEIPTS_SINCE, self.since_s)
+
+        # The previous run was killed. Each range ends at the position that it had reached.
+        if unsaved := state.load(_STARTS):
+            ranges = sent_ranges.up_to_saved_positions(state, unsaved["starts"])
+            self._recent = [Span(self._next_number(), unsaved["from_s"], now(), state.load(_LATEST, {}), ranges)]
+            self._save_recent(1)
+
+    def gaps(self) -> list[Span]:
+        """The spans whose lines the log lacked at the last comparison, the oldest first."""
+        return [span for span in self._saved if span.gap_id]
+
+    def origins(self) -> list[str]:
+        """The origins of all receipts, the most recent first."""
+        spans = reversed([*self._saved, *self._recent])
+        return list(dict.fromkeys(origin for span in spans for origin in span.receipt))
+
+    def query_ids(self) -> set[str]:
+        """The ids of the query strings with which the ranges were sent."""
+        spans = [*self._saved, *self._recent]
+        return {sent_ranges.query_id_of(start) for span in spans for start, _end in span.ranges.values()}
+
+    def cover_all_lines(self) -> bool:
+        """True if lines were stored, and all of them have receipts."""
+        return self.since_s == 0 and bool(self._saved or self._recent)
+
+    def may_begin_earlier(self, gap: Span) -> bool:
+        """True if the log may also lack the lines before a gap, for which there are no receipts."""
+        return self.since_s != 0 and gap is self._saved[0]
+
+    def add(self, receipt: Receipt | None, ranges: Ranges) -> None:
+        """Note what a request has stored. `receipt` is None if the server has given none."""
+        now_s = self._now()
+        if not receipt or self.since_s is None:
+            self.since_s = now_s if receipt else None
+            self._state.set(RECEIPTS_SINCE, self.since_s)
+        if receipt:
+            self._recent.append(Span(self._next_number(), now_s, now_s, receipt, ranges))
+            self._save_summary(self._recent[-1])
+        if len(self._recent) > MAX_IN_MEMORY:
+            self._save_recent(MAX_IN_MEMORY // 2)
+            self._join_old_spans()
+
+    def compare(self, held: Mapping[str, int]) -> None:
+        """Find the gaps, given how many records of each origin the log holds. A gap ends if its lines have returned."""
+
+        def is_lost(span: Span) -> bool:
+            return any(held.get(origin, number) < number for origin, number in span.receipt.items())
+
+        if all(is_lost(span) == bool(span.gap_id) for span in [*self._saved, *self._recent]):
+            return
+        self._save_recent(len(self._recent))
+
+        # Consecutive lost spans become one gap. An earlier gap stays as it is, because a refill may be working on it.
+        new_gap = None
+        for span in list(self._saved):
+            if not is_lost(span) and span.gap_id:
+                span.gap_id = ""
+                self._save(span)
+            if not is_lost(span) or span.gap_id:
+                new_gap = None
+            elif new_gap:
+                self._join(new_gap, span)
+            else:
+                new_gap, span.gap_id = span, secrets.token_hex(8)
+                self._save(span)
+
+    def close_gap(self, gap: Span, receipt: Receipt) -> None:
+        """Give a gap the receipt of its refill, which a further restore may lose again. Without one, forget it."""
+        if receipt:
+            gap.receipt, gap.gap_id = receipt, ""
+            self._save(gap)
+        else:
+            self._delete(gap)
+
+    def note_backup(self, age_s: float) -> None:
+        """Keep the spans apart around the backup that began `age_s` ago, and save them, so that a kill joins none."""
+        backup_s = self._now() - age_s
+        if all(abs(backup_s - known_s) > BEFORE_BACKUP_S for known_s in self._backups_s):
+            self._backups_s = [*self._backups_s, backup_s][-MAX_BACKUPS:]
+            self._state.set(_BACKUPS, self._backups_s)
+            self._save_recent(len(self._recent))
+            self._join_old_spans()
+
+    def tidy(self) -> None:
+        """Now and then, move the older spans from memory to the state."""
+        now_s = self._now()
+        if self._recent and abs(now_s - self._recent[0].from_s) > 2 * IN_MEMORY_S:
+            self._save_recent(sum(abs(now_s - span.from_s) > IN_MEMORY_S for span in self._recent))
+            self._join_old_spans()
+
+    def finish(self) -> None:
+        """Save all spans at the end of a run."""
+        if self._recent:
+            self._save_recent(len(self._recent))
+            self._join_old_spans()
+
+    def _next_number(self) -> int:
+        spans = self._recent or self._saved
+        return spans[-1].number + 1 if spans else 0
+
+    def _save_summary(self, span: Span) -> None:
+        """Extend what the state has of the spans in memory. Usually, only one number of the receipt changes."""
+        self._latest = joined_receipts(self._latest, span.receipt)
+        self._state.set(_LATEST, self._latest)
+        starts = self._starts
+        earlier = {key: start for key, (start, _end) in span.ranges.items() if key not in starts or start < starts[key]}
+        if earlier:
+            starts |= earlier
+            self._state.set(_STARTS, {"from_s": self._recent[0].from_s, "starts": starts})
+
+    def _save_recent(self, count: int) -> None:
+        """Move the oldest spans from memory to the state."""
+        for span in self._recent[:count]:
+            self._saved.append(span)
+            self._save(span)
+        del self._recent[:count]
+
+        self._starts, self._latest = {}, {}
+        self._state.set(_STARTS, None)
+        self._state.set(_LATEST, None)
+        for span in self._recent:
+            self._save_summary(span)
+
+    def _join_old_spans(self) -> None:
+        now_s = self._now()
+        earlier = None
+        for span in list(self._saved):
+            if earlier and self._may_join(earlier, span, now_s):
+                self._join(earlier, span)
+                earlier.ranges = sent_ranges.without_forgotten(earlier.ranges, self.is_known)
+            else:
+                earlier = span
+
+    def _may_join(self, earlier: Span, later: Span, now_s: float) -> bool:
+        age_s = abs(now_s - later.until_s)  # The clock may have been set back.
+        if earlier.gap_id or later.gap_id or age_s < APART_S or later.until_s - earlier.from_s > AGE_SHARE * age_s:
+            return False
+        return not any(
+            earlier.from_s <= backup_s + AFTER_BACKUP_S and later.until_s >= backup_s - BEFORE_BACKUP_S
+            for backup_s in self._backups_s
+        )
+
+    def _join(self, earlier: Span, later: Span) -> None:
+        earlier.from_s, earlier.until_s = min(earlier.from_s, later.from_s), max(earlier.until_s, later.until_s)
+        earlier.receipt = joined_receipts(earlier.receipt, later.receipt)
+        for key, (start, end) in later.ranges.items():
+            known_start, known_end = earlier.ranges.get(key, (start, end))
+            earlier.ranges[key] = [min(known_start, start), max(known_end, end)]
+        self._save(earlier)
+        self._delete(later)
+
+    def _save(self, span: Span) -> None:
+        self._state.set(f"{_SPAN}{span.number}", vars(span))
+
+    def _delete(self, span: Span) -> None:
+        self._saved = [other for other in self._saved if other is not span]
+        self._state.set(f"{_SPAN}{span.number}", None)
+
+
+def joined_receipts(first: Receipt, second: Receipt) -> Receipt:
+    """Return the receipt that covers both."""
+    return first | {origin: max(number, first.get(origin, 0)) for origin, number in second.items()}

@@ -1,0 +1,198 @@
+"""A log goes back in time: whole runs of the collector and of `--refill` against a facade in memory."""
+
+import gzip
+import itertools
+import json
+import signal
+from contextlib import closing
+
+import pytest
+
+from scripts.client import Error
+from scripts.collector import delivery, find_continuing_file, receipts, refill
+from scripts.collector.state import State
+from tests.support.facade import MemorySystem
+from tests.support.scripts import reread_handover
+from tests.support.scripts.reread_handover import lines
+
+host = reread_handover.host  # a fixture
+
+
+class RestorableLog:
+    """A backup is a number of requests. A restore repeats them at a new system, whose nodes then get new origins."""
+
+    def __init__(self, machine):
+        self._machine, self._post = machine, machine.post
+        self._history = []  # of requests, and of the origins of restarts
+        self._origins = itertools.count(1_000, 10)
+        machine.post = self._post_and_record
+
+    def back_up(self):
+        return len(self._history)
+
+    def restore(self, backup):
+        machine = self._machine
+        machine.system.scheduler.close()
+        machine.system = MemorySystem()
+        machine.http = machine.system.http()
+        self._history[backup:] = [next(self._origins)]
+        for event in self._history:
+            if isinstance(event, int):
+                for origin, node in enumerate(machine.system.nodes.values(), event):
+                    node.restart_as(origin)
+            else:
+                self._post(*event)
+
+    def warnings(self):
+        return [warning for warning in self._machine.system.collector.collect().warnings if "collector" in warning]
+
+    def _post_and_record(self, query, body):
+        if "origins" not in json.loads(body).get("check", {}):
+            self._history.append((query, body))
+        return self._post(query, body)
+
+
+@pytest.fixture
+def log(host, monkeypatch):
+    monkeypatch.setattr(find_continuing_file, "SEARCH_S", 0.01)
+    return RestorableLog(host.machine)
+
+
+def collect(host, *numbers, **flags):
+    host.write(lines(*numbers))
+    return host.collect("app.log", **flags)
+
+
+@pytest.fixture
+def restored(host, log):
+    """The file has the lines 1 to 6. The log has lost 3 and 4, and the collector has then sent 5 and 6."""
+    collect(host, 1, 2)
+    backup = log.back_up()
+    collect(host, 3)
+    collect(host, 4)
+    log.restore(backup)
+    assert 1 == collect(host, 5, 6)
+
+
+@pytest.mark.usefixtures("restored")
+def test_a_gap_is_reported_until_its_command_has_stored_exactly_the_missing_lines(host, log, capsys):
+    command = f"`threefold collect --refill --state {host.state}`"
+    assert 1 == host.collect("app.log")
+    assert command in capsys.readouterr().err
+    assert lines(1, 2, 5, 6) == host.texts()
+    [warning] = log.warnings()
+    assert command in warning
+    [stored_report] = host.machine.losses()
+    assert command in stored_report
+
+    assert 0 == host.collect(refill=True)
+    assert [] == log.warnings()
+    assert 0 == host.collect(refill=True)
+    assert 0 == collect(host, 7)
+    assert lines(1, 2, 3, 4, 5, 6, 7) == host.texts()
+
+
+@pytest.mark.usefixtures("restored")
+def test_a_declined_gap_stays_and_is_no_longer_reported(host, log):
+    assert 0 == host.collect(no_refill=True)
+    assert [] == log.warnings()
+    assert 0 == collect(host, 7)
+    assert lines(1, 2, 5, 6, 7) == host.texts()
+
+
+def test_a_restore_that_has_all_lines_is_no_gap(host, log):
+    collect(host, 1)
+    log.restore(log.back_up())
+    assert 0 == collect(host, 2)
+    assert [] == log.warnings()
+
+
+@pytest.mark.usefixtures("restored")
+def test_a_second_restore_that_loses_the_refill_is_noticed_too(host, log):
+    backup = log.back_up()
+    host.collect(refill=True)
+    collect(host, 7)
+    log.restore(backup)
+    assert 1 == collect(host, 8)
+    assert 0 == host.collect(refill=True)
+    assert lines(*range(1, 9)) == host.texts()
+
+
+def test_a_refill_finds_rotated_files_and_keeps_their_first_options(host, log):
+    collect(host, 1, field=["team=shop"])
+    backup = log.back_up()
+    collect(host, 2, field=["team=shop"])
+    path = host.logs / "app.log"
+    host.write(gzip.compress(path.read_bytes()), "app.log.1.gz")
+    path.unlink()
+    collect(host, 3, field=["team=shop"])
+    host.write(lines(4), "other.log")
+    host.collect("other.log")
+    log.restore(backup)
+
+    assert 0 == host.collect(refill=True)  # No run of the collector has noticed the gap before.
+    assert lines(1, 2, 3) == host.texts(f"team=shop log.file.path={path}")
+    assert lines(1, 2, 3, 4) == host.texts()
+
+
+@pytest.mark.usefixtures("restored")
+def test_lines_that_no_file_has_any_more_are_reported_as_lost(host, log, capsys):
+    (host.logs / "app.log").unlink()
+    assert 1 == host.collect(refill=True)
+    assert f"{len(''.join(lines(3, 4))) + 2} bytes of {host.logs}/app.log" in capsys.readouterr().err
+    assert [] == log.warnings()
+
+
+def test_an_interrupted_refill_continues_where_it_has_stopped(host, log, monkeypatch):
+    collect(host, *range(20))
+    log.restore(0)
+    monkeypatch.setattr(delivery, "REQUEST_BYTES", 256)
+
+    def interrupt(answer):
+        if answer["stored"]:
+            signal.raise_signal(signal.SIGTERM)
+
+    assert 1 == host.collect(refill=True, after_request=interrupt)
+    assert 0 < len(host.texts()) < 20
+    assert 1 == len(log.warnings())
+    assert 0 == host.collect(refill=True)
+    assert lines(*range(20)) == host.texts()
+
+
+def test_a_collector_that_was_killed_still_knows_what_it_has_sent(host, log, monkeypatch):
+    collect(host, 1)
+    backup = log.back_up()
+    with monkeypatch.context() as patch:
+        patch.setattr(receipts.Receipts, "finish", lambda _receipts: None)
+        collect(host, 2, 3)
+    log.restore(backup)
+    assert 1 == collect(host, 4)
+    assert 0 == host.collect(refill=True)
+    assert lines(1, 2, 3, 4) == host.texts()
+
+
+@pytest.mark.usefixtures("restored")
+def test_a_refill_works_while_the_collector_holds_its_state(host, log):
+    with closing(State(host.state)):
+        assert 0 == host.collect(refill=True)
+        assert 0 == host.collect(refill=True)
+    assert [] == log.warnings()
+    assert 0 == collect(host, 7)
+    assert lines(*range(1, 8)) == host.texts()
+
+
+def test_a_refill_does_not_report_success_for_a_running_collector_that_notices_nothing(host, log, monkeypatch):
+    collect(host, 1)
+    log.restore(0)
+    monkeypatch.setattr(refill, "NOTICE_S", 0)
+    with closing(State(host.state)), pytest.raises(Error, match="has not noticed"):
+        host.collect(refill=True)
+
+
+def test_a_refill_needs_a_collectors_folder_and_takes_no_other_options(host):
+    with pytest.raises(Error, match="no collector has its state"):
+        host.collect(refill=True)
+    assert not host.state.exists()
+    for flags in ({"topic": "other"}, {"no_refill": True}):
+        with pytest.raises(ValueError, match="own options"):
+            host.collect(refill=True, **flags)
