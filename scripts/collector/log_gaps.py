@@ -143,7 +143,6 @@ class GapWatch:
             self._has_failed = True
         else:
             self._has_failed = False
-        self._receipts.tidy()
         self._due_s = self._clock() + CHECK_S
 
         for gap in self._receipts.gaps():

@@ -21,9 +21,12 @@ from . import sent_ranges
 from .sent_ranges import Ranges
 from .state import State
 
-IN_MEMORY_S = 600.0  # A span stays in memory for one or two times this long.
-MAX_IN_MEMORY = 2_000
-APART_S = 60.0  # Younger spans are never joined, because a server may not have told of a backup yet.
+# A span stays in memory for one or two times this long, and is not joined before it is this old. A server may not have
+# told of a backup yet, and a restore from the archive cuts within the last minutes. Ages count from the newest span, so
+# an outage joins nothing.
+RECENT_S = 600.0
+# To bound the memory, younger spans are joined too, in groups of this many ranges. The last two groups stay apart.
+GROUP_RANGES = 5_000
 AGE_SHARE = 1 / 8  # A joined span covers at most this share of its age, so a year takes about 100 spans.
 # A backup copies the log within this time after it began. The margin before it allows for the response's delay.
 BEFORE_BACKUP_S, AFTER_BACKUP_S = 2.0, 10.0
@@ -36,7 +39,7 @@ _SPAN, _STARTS, _LATEST, _BACKUPS = "span ", "unsaved spans", "unsaved receipt",
 Receipt = dict[str, int]  # by origin
 
 
-@dataclass
+@dataclass(eq=False)
 class Span:
     """What consecutive requests have stored, between two times in seconds since 1970.
 
@@ -52,6 +55,13 @@ class Span:
     ranges: Ranges
     gap_id: str = ""
 
+    def extend(self, later: "Span") -> None:
+        self.from_s, self.until_s = min(self.from_s, later.from_s), max(self.until_s, later.until_s)
+        self.receipt = joined_receipts(self.receipt, later.receipt)
+        for key, (start, end) in later.ranges.items():
+            known_start, known_end = self.ranges.get(key, (start, end))
+            self.ranges[key] = [min(known_start, start), max(known_end, end)]
+
 
 class Receipts:
     """The spans of one collector. Create it before the sources load their positions from the state."""
@@ -63,6 +73,8 @@ class Receipts:
         self._recent: list[Span] = []
         self._starts: dict[str, sent_ranges.Place] = {}  # of the ranges in `_recent`
         self._latest: Receipt = {}  # of all in `_recent`
+        self._group_starts = [0]  # the numbers of the first spans of the last two groups
+        self._group_ranges = 0  # in the last one
         self._backups_s: list[float] = state.load(_BACKUPS, [])
 
         is_first_start = state.peek("patterns") is None
@@ -103,11 +115,20 @@ class Receipts:
         if not receipt or self.since_s is None:
             self.since_s = now_s if receipt else None
             self._state.set(RECEIPTS_SINCE, self.since_s)
-        if receipt:
-            self._recent.append(Span(self._next_number(), now_s, now_s, receipt, ranges))
-            self._save_summary(self._recent[-1])
-        if len(self._recent) > MAX_IN_MEMORY:
-            self._save_recent(MAX_IN_MEMORY // 2)
+        if not receipt:
+            return
+        span = Span(self._next_number(), now_s, now_s, receipt, ranges)
+        self._recent.append(span)
+        self._save_summary(span)
+
+        self._group_ranges += len(ranges)
+        if self._group_ranges >= GROUP_RANGES:
+            first, end = self._group_starts[0], self._group_starts[-1]
+            self._join_recent(lambda other: first <= other.number < end)
+            self._group_starts, self._group_ranges = [end, span.number + 1], 0
+        if abs(now_s - self._recent[0].from_s) > 2 * RECENT_S:
+            self._join_recent(lambda other: abs(now_s - other.until_s) > RECENT_S)
+            self._save_recent(sum(abs(now_s - other.until_s) > RECENT_S for other in self._recent))
             self._join_old_spans()
 
     def compare(self, held: Mapping[str, int]) -> None:
@@ -129,7 +150,7 @@ class Receipts:
             if not is_lost(span) or span.gap_id:
                 new_gap = None
             elif new_gap:
-                self._join(new_gap, span)
+                self._join_saved(new_gap, span)
             else:
                 new_gap, span.gap_id = span, secrets.token_hex(8)
                 self._save(span)
@@ -149,14 +170,6 @@ class Receipts:
             self._backups_s = [*self._backups_s, backup_s][-MAX_BACKUPS:]
             self._state.set(_BACKUPS, self._backups_s)
             self._save_recent(len(self._recent))
-            self._join_old_spans()
-
-    def tidy(self) -> None:
-        """Now and then, move the older spans from memory to the state."""
-        now_s = self._now()
-        if self._recent and abs(now_s - self._recent[0].from_s) > 2 * IN_MEMORY_S:
-            self._save_recent(sum(abs(now_s - span.from_s) > IN_MEMORY_S for span in self._recent))
-            self._join_old_spans()
 
     def finish(self) -> None:
         """Save all spans at the end of a run."""
@@ -191,31 +204,41 @@ class Receipts:
         for span in self._recent:
             self._save_summary(span)
 
+    def _join_recent(self, is_chosen: Callable[[Span], bool]) -> None:
+        """Join those neighbours in memory that are both chosen."""
+        joined: list[Span] = []
+        for span in self._recent:
+            if joined and is_chosen(joined[-1]) and is_chosen(span) and not self._meet_backup(joined[-1], span):
+                joined[-1].extend(span)
+            else:
+                joined.append(span)
+        self._recent = joined
+
     def _join_old_spans(self) -> None:
-        now_s = self._now()
+        newest_s = (self._recent or self._saved)[-1].until_s
         earlier = None
         for span in list(self._saved):
-            if earlier and self._may_join(earlier, span, now_s):
-                self._join(earlier, span)
+            age_s = abs(newest_s - span.until_s)  # The clock may have been set back.
+            if earlier and self._may_join(earlier, span, age_s):
                 earlier.ranges = sent_ranges.without_forgotten(earlier.ranges, self.is_known)
+                self._join_saved(earlier, span)
             else:
                 earlier = span
 
-    def _may_join(self, earlier: Span, later: Span, now_s: float) -> bool:
-        age_s = abs(now_s - later.until_s)  # The clock may have been set back.
-        if earlier.gap_id or later.gap_id or age_s < APART_S or later.until_s - earlier.from_s > AGE_SHARE * age_s:
+    def _may_join(self, earlier: Span, later: Span, age_s: float) -> bool:
+        if earlier.gap_id or later.gap_id or age_s < RECENT_S:
             return False
-        return not any(
+        return later.until_s - earlier.from_s <= AGE_SHARE * age_s and not self._meet_backup(earlier, later)
+
+    def _meet_backup(self, earlier: Span, later: Span) -> bool:
+        """Check whether a backup may have copied the log during or between two spans."""
+        return any(
             earlier.from_s <= backup_s + AFTER_BACKUP_S and later.until_s >= backup_s - BEFORE_BACKUP_S
             for backup_s in self._backups_s
         )
 
-    def _join(self, earlier: Span, later: Span) -> None:
-        earlier.from_s, earlier.until_s = min(earlier.from_s, later.from_s), max(earlier.until_s, later.until_s)
-        earlier.receipt = joined_receipts(earlier.receipt, later.receipt)
-        for key, (start, end) in later.ranges.items():
-            known_start, known_end = earlier.ranges.get(key, (start, end))
-            earlier.ranges[key] = [min(known_start, start), max(known_end, end)]
+    def _join_saved(self, earlier: Span, later: Span) -> None:
+        earlier.extend(later)
         self._save(earlier)
         self._delete(later)
 
@@ -223,7 +246,7 @@ class Receipts:
         self._state.set(f"{_SPAN}{span.number}", vars(span))
 
     def _delete(self, span: Span) -> None:
-        self._saved = [other for other in self._saved if other is not span]
+        self._saved.remove(span)
         self._state.set(f"{_SPAN}{span.number}", None)
 
 

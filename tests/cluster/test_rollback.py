@@ -297,6 +297,8 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     for name in ("kept", "revoked"):
         add_dsn_key(host, name)
     declined = decline_spans(host)
+    gap_report = {"collector": "a" * 32, "folder": "/srv/state", "gap": {"from_s": 1, "until_s": 2}}
+    host.call("POST", "/v1/collect", {"key": "b" * 32, "chunks": [], "check": {"report": gap_report}})
     fail(kinds[0])
     wait_until(lambda: reported() and is_delivered() and host.journal_lines_with("_declined"))
 
@@ -324,6 +326,7 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     assert sorted([*kinds, "unheard of"]) == sorted(reported())
     assert notes == host.call("GET", "/v1/notes")
     assert declined == host.call("GET", "/v1/sources")["declined"]
+    wait_until(lambda: "--refill --state /srv/state" in " ".join(host.call("GET", "/v1/cluster")["warnings"]))
     assert 200 == send_event(host, "kept")
     assert 401 == send_event(host, "revoked")
 

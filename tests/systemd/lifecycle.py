@@ -112,10 +112,11 @@ def test_a_refill_brings_back_each_rotated_line_once_although_it_is_killed(host)
     assert "was not restored" in host.run("threefold setup --refill --yes", code=1)
     assert "setup --refill" in host.run(RESTORE)
 
-    for step in ("rewind", "wait until the host", "start threefold-collect"):
+    for step in ("wait until the host", "start threefold-collect", "send again"):
         host.run(f"exec 3< <(exec threefold setup --refill --yes); grep --quiet '] {step}' <&3; kill -KILL $!")
+    host.run("while ! flock --nonblock /var/lib/threefold-collect/ true; do sleep 0.1; done")  # An orphan may refill.
     host.run("threefold setup --refill --yes")
-    assert "already rewound" in host.run("threefold setup --refill --yes")
+    assert "nothing to do" in host.run("threefold collect --refill --state /var/lib/threefold-collect")
 
     assert_stored_once(host, 1_000)
 

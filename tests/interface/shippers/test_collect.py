@@ -129,6 +129,25 @@ def test_boots_with_different_clocks_are_followed_side_by_side(run, tmp_path):
     assert ["four", "one", "three", "two"] == sorted(run.texts("@service=billing"))
 
 
+@needs_journal
+@pytest.mark.needs("root", "mount")
+def test_the_whole_boot_of_this_machine_is_read_in_any_environment(run, tmp_path):
+    """The initrd has a machine id of its own. So has a container with the same boot, but also its own folder."""
+    own, container = (tmp_path / "log/journal" / (digit * 32) / "system.journal" for digit in "bc")
+    (tmp_path / "log/journal").mkdir(parents=True)
+    write_journal(own, b"in the initrd", machine="a")
+    write_journal(own, b"in the system")
+    write_journal(container, b"in a container", machine="c")
+    (tmp_path / "machine-id").write_text("b" * 32)
+    collect = shlex.join(map(str, command(tmp_path, *run.options, "--journal", "--once")))
+    mounts = "mount --bind log /var/log; mount --bind machine-id /etc/machine-id; mount -t tmpfs none /run"
+    environ = os.environ | {"PYTHONPATH": str(ROOT), "SYSTEMD_COLORS": "1"}
+    script = f"{mounts}; {collect}; {collect}"
+    subprocess.run(["unshare", "--mount", "sh", "-ec", script], cwd=tmp_path, env=environ, check=True)
+
+    assert ["in the initrd", "in the system"] == run.texts()
+
+
 def test_a_collector_recognises_its_log_at_another_url(run, tmp_path):
     (file := tmp_path / "app.log").write_text("paid\n")
     for name in ("127.0.0.1", "localhost"):

@@ -38,7 +38,7 @@ class Host:
         self.address, self.data = free_addresses(1)[0], folder / "data"
         (folder / "config.toml").write_text(CONFIG.format(url=receiver.url))
         self._environ = {"THREEFOLD_CONFIG": str(folder / "config.toml"), "XDG_STATE_HOME": str(folder / "state")}
-        self._token = self.run("keys", "init", folder / "secrets").strip()
+        self.token = self.run("keys", "init", folder / "secrets").strip()
 
     def start(self, checkout, label):
         options = "--host", self.address, "--data", self.data, "--secrets", self.folder / "secrets"
@@ -46,7 +46,7 @@ class Host:
         command = [*python_m, "scripts.cli", "serve", *options]
         self.running = Foreground(command, self.folder / f"{label}.log", cwd=checkout, env=os.environ | self._environ)
         self.running.wait_for("ready")
-        wait_until_in_sync(self.address, token=self._token)
+        wait_until_in_sync(self.address, token=self.token)
 
     def run(self, *arguments):
         ended = threefold(*arguments, **self._environ)
@@ -67,10 +67,10 @@ class Host:
             return sum(text in line for line in journal.iterdump())
 
     def client(self):
-        return Client(f"http://{self.address}", self._token)
+        return Client(f"http://{self.address}", self.token)
 
     def request(self, method, path, document=None, *, token="", **query):
-        headers = {"Authorization": f"Bearer {token or self._token}"}
+        headers = {"Authorization": f"Bearer {token or self.token}"}
         url = f"http://{self.address}{path}"
         return urllib3.request(method, url, json=document, fields=query or None, headers=headers, timeout=WAIT_S)
 

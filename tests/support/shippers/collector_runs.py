@@ -30,12 +30,13 @@ class Run:
         return eventually(lambda: self.texts(query))
 
 
-def write_journal(path, *messages, boot="1", behind_s=0):
+def write_journal(path, *messages, boot="1", behind_s=0, machine="b"):
     """Append errors of the unit billing on the host db-1 to a real journal file."""
     path.parent.mkdir(exist_ok=True)
     export = b""
     for now_us, message in enumerate(messages, time.time_ns() // 1_000 - behind_s * 10**6):
         export += f"__REALTIME_TIMESTAMP={now_us}\n__MONOTONIC_TIMESTAMP={now_us}\n_BOOT_ID={boot * 32}\n".encode()
+        export += f"_MACHINE_ID={machine * 32}\n".encode()
         export += b"_SYSTEMD_UNIT=billing.service\n_HOSTNAME=db-1\nPRIORITY=3\n"
         export += b"MESSAGE\n" + struct.pack("<Q", len(message)) + message + b"\n\n"
     environ = {

@@ -2,7 +2,7 @@
 
 import pytest
 
-from scripts.collector.receipts import Receipts
+from scripts.collector import receipts
 from tests.unit.scripts.collector.fakes import MemoryState
 
 HOUR_S, DAY_S = 3_600, 86_400
@@ -14,14 +14,13 @@ class Sender:
     def __init__(self):
         self.now_s, self.sent = 0.0, 0
         self.state = MemoryState()
-        self.receipts = Receipts(self.state, lambda: self.now_s)
+        self.receipts = receipts.Receipts(self.state, lambda: self.now_s)
 
     def send(self, seconds, each_s):
         for _ in range(seconds // each_s):
             self.now_s += each_s
             self.receipts.add({"7": self.sent + 1}, {"file a": [[self.sent, "", "query"], [self.sent + 1]]})
             self.sent += 1
-            self.receipts.tidy()
 
     def gap_if_log_holds(self, records):
         self.receipts.compare({"7": records})
@@ -48,6 +47,16 @@ def test_the_gap_after_a_known_backup_is_exact_however_old_that_is():
     sender.receipts.note_backup(age_s=41)
     sender.send(30 * DAY_S, each_s=DAY_S)
     assert [(held, sender.sent)] == sender.gap_if_log_holds(held)
+
+
+def test_a_busy_collector_joins_its_spans_early_but_keeps_the_latest_apart(monkeypatch):
+    monkeypatch.setattr(receipts, "GROUP_RANGES", 10)
+    sender = Sender()
+    sender.send(100, each_s=1)
+    sender.receipts.finish()
+    assert len(sender.state.values) < 30
+    assert [(93, 100)] == sender.gap_if_log_holds(93)
+    assert [(40, 93), (93, 100)] == sender.gap_if_log_holds(45)
 
 
 def test_a_gap_ends_when_another_host_brings_its_lines_back():

@@ -15,6 +15,7 @@ from common.data_folder import last_backup_record
 from common.protocol.roster_exchange import HostEntry
 from scripts.client.errors import RefusedError, UnavailableError
 from scripts.collector.position_backups import read_positions
+from scripts.collector.receipts import RECEIPTS_SINCE
 from scripts.collector.state import State
 from scripts.installer import collector_service
 from scripts.installer.collector_restart_remove import REMOVED_UNITS
@@ -164,6 +165,21 @@ def test_a_refill_asks_and_rewinds_once_for_each_restore_to_the_positions_before
     installed.journal = "threefold collect: error: at least 9 bytes are lost"
     assert "9 bytes" in run("--refill --yes", 1)
     assert 2_000 == offset(installed)
+
+
+def test_a_collector_with_receipts_from_before_the_backup_is_not_rewound_but_fills_its_gap(installed, monkeypatch):
+    save_positions(installed, monkeypatch, 1_000, 3_000)
+    with closing(State(installed.path(collector_service.STATE))) as state:
+        state.set(RECEIPTS_SINCE, 2)
+        state.finish()
+    restore(installed, 2_500)
+    run("--refill --yes")
+    assert 3_000 == offset(installed)
+    assert installed.commands[-1].endswith(f"collect --refill --state {collector_service.STATE}")
+
+    restore(installed, 1_500)
+    run("--refill --yes")
+    assert 1_000 == offset(installed)
 
 
 def test_a_refill_names_the_command_for_the_other_hosts_before_it_waits_for_them(installed, monkeypatch):
