@@ -56,15 +56,19 @@ GAPS = ObjectKind(GAPS_TOPIC, GapEntry, is_tombstone=lambda _: True)
 def held_records(client: Client, origins: Sequence[int]) -> dict[int, int] | None:
     """Return how many records of each origin the log has. One listed node suffices, as it has all acknowledged ones.
 
-    Returns None if the log may be incomplete, because a missing host may still bring the rest, or if the node does not
-    tell. Raises UnavailableError.
+    Returns None if the log may be incomplete, because a missing host may still bring the rest, or if no node
+    tells. Raises UnavailableError.
     """
     ping = Ping(session=tuple(VectorEntry(origin, 0) for origin in origins))
+    is_any_ready = False
     for address in client.detector.suspects_last(client.connection.addresses(LOGGING)):
         with contextlib.suppress(PeerError):
             status = ask(client.transport, address, ping, Status, timeout_s=PING_S)
-            if status.state is State.READY:
-                return None if status.missing_nodes or status.held is None else dict(status.held)
+            if status.held is not None:
+                return None if status.missing_nodes else dict(status.held)
+            is_any_ready |= status.state is State.READY
+    if is_any_ready:
+        return None
     raise UnavailableError(LOGGING, "no logging node is ready")
 
 

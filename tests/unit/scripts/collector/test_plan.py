@@ -329,7 +329,7 @@ def test_the_budget_and_the_node_reach_the_files(tmp_path, monkeypatch):
 
     def note(*_, **options):
         given.update(options)
-        return SimpleNamespace(since={}, close=lambda: None)
+        return SimpleNamespace(since={}, streams={}, close=lambda: None)
 
     monkeypatch.setattr(opening_sources, "Tracker", note)
     monkeypatch.setattr(opening_sources, "Files", note)

@@ -251,7 +251,8 @@ def process(clock, monkeypatch, tmp_path):  # noqa: ARG001
         return {"chunks": [{}], "stored": 2, "dropped": made.dropped, "cluster_id": "a"}, {}
 
     def open_inputs(_plan, _state, _reports, _stack, _cluster_id, **_):
-        return SimpleNamespace(sources={"a": source}, listeners=[], queries={}, advice=Advice(made.state, None, None))
+        advice = Advice(made.state, None, None)
+        return SimpleNamespace(sources={"a": source}, listeners=[], queries={}, advice=advice, streams={})
 
     def poll(**_):
         made.events.append("poll")
