@@ -117,12 +117,12 @@ class GapWatch:
 
     def note_stored(self, request: Mapping[str, Any], answer: Mapping[str, Any]) -> None:
         """Keep the receipt of a request. Call this before its source moves its position."""
-        if not answer["stored"]:
+        receipt = answer.get("receipt")
+        if not answer["stored"] and not receipt:
             return
         ranges = sent_ranges.ranges_of(request, answer["chunks"], self._streams, self._query_id(request, answer))
         if not ranges:
             return
-        receipt = answer.get("receipt")
         self._receipts.add(receipt, ranges)
 
         # A new origin means that a node has started, which may have followed a restore.

@@ -108,7 +108,7 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     result = CollectResult(
         stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET, topic
     )
-    if result.stored:
+    if result.stored or (reader.results and not dropped):  # Lines that were only dropped need no receipt.
         result = structs.replace(result, receipt=_receipt(seen_before, services.client.session.vector))
     if reader.check:
         result = _with_check(result, reader.check, services, request)

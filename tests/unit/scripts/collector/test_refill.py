@@ -118,13 +118,17 @@ def test_a_second_restore_that_loses_the_refill_is_noticed_too(host, log):
     assert lines(*range(1, 9)) == host.texts()
 
 
-def test_a_refill_finds_rotated_files_and_keeps_their_first_options(host, log):
+@pytest.mark.parametrize("truncates", [False, True])
+def test_a_refill_finds_rotated_files_and_keeps_their_first_options(host, log, truncates):
     collect(host, 1, field=["team=shop"])
     backup = log.back_up()
     collect(host, 2, field=["team=shop"])
     path = host.logs / "app.log"
     host.write(gzip.compress(path.read_bytes()), "app.log.1.gz")
-    path.unlink()
+    if truncates:
+        path.write_text("")
+    else:
+        path.unlink()
     collect(host, 3, field=["team=shop"])
     host.write(lines(4), "other.log")
     host.collect("other.log")
@@ -157,6 +161,17 @@ def test_an_interrupted_refill_continues_where_it_has_stopped(host, log, monkeyp
     assert 1 == len(log.warnings())
     assert 0 == host.collect(refill=True)
     assert lines(*range(20)) == host.texts()
+
+
+def test_a_gap_inside_a_table_gets_the_columns_that_its_lines_had(host, log):
+    host.write(["order,state", "1,paid"], "orders.csv")
+    host.collect("orders.csv")
+    backup = log.back_up()
+    host.write(["2,shipped"], "orders.csv")
+    host.collect("orders.csv")
+    log.restore(backup)
+    assert 0 == host.collect(refill=True)
+    assert ["paid", "shipped"] == [message["fields"]["state"] for message in host.machine.messages()]
 
 
 def test_a_collector_that_was_killed_still_knows_what_it_has_sent(host, log, monkeypatch):
