@@ -4,6 +4,7 @@ A refill sends exactly the ranges of each gap, with the options under which they
 collector, which may be running or not, and keeps its own progress in a subfolder of the collector's state folder.
 """
 
+import enum
 import fcntl
 import os
 import shutil
@@ -34,6 +35,12 @@ _PROGRESS = "state.refill"  # a subfolder
 _GAP_ID, _RECEIPT = "refill of", "refill receipt"  # in the state of a refill
 
 Send = Callable[[Delivery, State, Reports], None]  # sends until the delivery is drained or a signal arrives
+
+
+class _Outcome(enum.Enum):
+    FILLED = enum.auto()
+    LOSSES = enum.auto()  # All that can be found was sent, but some lines are lost permanently.
+    UNFINISHED = enum.auto()  # It was interrupted, or could not read a file or the journal.
 
 
 def collectors_connection(given: Connection, folder: Path) -> Connection:
@@ -88,11 +95,11 @@ def _close_gaps(folder: Path, query: str, post: Post, send: Send, *, fills: bool
             reports.say(f"the log stays without the {described(gap)}")
             continue
         reports.say(f"refilling the {described(gap)}. If some of them were erased, repeat that erasure afterwards")
-        losses = _fill(folder, gap, send)
-        if losses is None:
+        outcome = _fill(folder, gap, send)
+        if outcome is _Outcome.UNFINISHED:
             reports.say("error: the gap is not filled yet; run this command again, and it continues")
             return 1
-        has_losses |= bool(losses)
+        has_losses |= outcome is _Outcome.LOSSES
     shutil.rmtree(folder / _PROGRESS, ignore_errors=True)
 
     with _opened(folder) as state:
@@ -111,6 +118,11 @@ def _current_gaps(folder: Path, post: Post, query: str, reports: Reports) -> lis
     while True:
         with _opened(folder) as state:
             receipts = Receipts(state)
+            if receipts.since_s is None and not receipts.origins():
+                raise Error(
+                    f"the collector of {folder} has no receipts, so it cannot tell what the log lacks. To send the last "
+                    "9 hours again, run its command with --once --since 9h and a new --state"
+                )
             known_ids = {gap.gap_id for gap in receipts.gaps()}
             delete_closing_files(folder, receipts.gaps())
             check = GapCheck(receipts, state, folder, query)
@@ -125,8 +137,8 @@ def _current_gaps(folder: Path, post: Post, query: str, reports: Reports) -> lis
         time.sleep(PAUSE_S)
 
 
-def _fill(folder: Path, gap: Span, send: Send) -> list[str] | None:
-    """Send the lines of a gap, and close it. Return what is lost for good, or None if the gap stays open."""
+def _fill(folder: Path, gap: Span, send: Send) -> _Outcome:
+    """Send the lines of a gap, and close it unless the refill is unfinished."""
     values = _values_in(folder)
     queries = values[QUERIES]
     with closing(State(folder / _PROGRESS)) as state:
@@ -154,11 +166,11 @@ def _fill(folder: Path, gap: Span, send: Send) -> list[str] | None:
         reports.say(f"{delivery.stored} records stored")
         losses = in_gap.losses() if delivery.is_drained() else []
         if not delivery.is_drained() or reports.has_unreadable_input:
-            return None
+            return _Outcome.UNFINISHED
         for loss in losses:
             reports.loss(loss)
         close_gap(folder, gap, receipt)
-        return losses
+        return _Outcome.LOSSES if reports.has_failures else _Outcome.FILLED
 
 
 def _kubernetes_node(values: Mapping[str, Any]) -> str | None:

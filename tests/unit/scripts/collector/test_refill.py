@@ -208,6 +208,11 @@ def test_a_refill_needs_a_collectors_folder_and_takes_no_other_options(host):
     with pytest.raises(Error, match="no collector has its state"):
         host.collect(refill=True)
     assert not host.state.exists()
+    with closing(State(host.state)) as state:
+        state.set("patterns", {})  # as in any state that a collector has used
+        state.finish()
+    with pytest.raises(Error, match="has no receipts"):
+        host.collect(refill=True)
     for flags in ({"topic": "other"}, {"no_refill": True}):
         with pytest.raises(ValueError, match="own options"):
             host.collect(refill=True, **flags)
