@@ -120,8 +120,8 @@ def _current_gaps(folder: Path, post: Post, query: str, reports: Reports) -> lis
             receipts = Receipts(state)
             if receipts.since_s is None and not receipts.origins():
                 raise Error(
-                    f"the collector of {folder} has no receipts, so it cannot tell what the log lacks. To send the last "
-                    "9 hours again, run its command with --once --since 9h and a new --state"
+                    f"the collector of {folder} has no receipts, so it cannot tell what the log lacks. To send the "
+                    "last 9 hours again, run its command with --once --since 9h and a new --state"
                 )
             known_ids = {gap.gap_id for gap in receipts.gaps()}
             delete_closing_files(folder, receipts.gaps())

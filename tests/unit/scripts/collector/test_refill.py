@@ -164,10 +164,10 @@ def test_an_interrupted_refill_continues_where_it_has_stopped(host, log, monkeyp
 
 
 def test_a_gap_inside_a_table_gets_the_columns_that_its_lines_had(host, log):
-    host.write(["order,state", "1,paid"], "orders.csv")
+    host.write(["time,order,state", "2025-11-24T08:00:01Z,1,paid"], "orders.csv")
     host.collect("orders.csv")
     backup = log.back_up()
-    host.write(["2,shipped"], "orders.csv")
+    host.write(["2025-11-24T08:00:02Z,2,shipped"], "orders.csv")
     host.collect("orders.csv")
     log.restore(backup)
     assert 0 == host.collect(refill=True)
