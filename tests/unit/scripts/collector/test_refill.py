@@ -164,14 +164,21 @@ def test_an_interrupted_refill_continues_where_it_has_stopped(host, log, monkeyp
 
 
 def test_a_gap_inside_a_table_gets_the_columns_that_its_lines_had(host, log):
-    host.write(["time,order,state", "2025-11-24T08:00:01Z,1,paid"], "orders.csv")
-    host.collect("orders.csv")
+    def collect_row(columns, values):
+        header = ["#Software: IIS", f"#Fields: date time cs-uri-stem {columns}"] if columns else []
+        host.write([*header, f"2025-11-24 08:00:00 {values}"], "iis.log")
+        host.collect("iis.log")
+
+    collect_row("sc-status sc-substatus", "/first 200 0")
+    collect_row("sc-bytes sc-status", "/second 100 200")
     backup = log.back_up()
-    host.write(["2025-11-24T08:00:02Z,2,shipped"], "orders.csv")
-    host.collect("orders.csv")
+    collect_row("", "/lost 5120 500")
     log.restore(backup)
+    collect_row("sc-status time-taken", "/later 200 7")
+
     assert 0 == host.collect(refill=True)
-    assert ["paid", "shipped"] == [message["fields"]["state"] for message in host.machine.messages()]
+    [record] = host.machine.messages("/lost")
+    assert 500 == record["fields"]["status"]
 
 
 def test_a_collector_that_was_killed_still_knows_what_it_has_sent(host, log, monkeypatch):
