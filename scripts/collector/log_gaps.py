@@ -91,7 +91,11 @@ class GapCheck:
 
 
 class GapWatch:
-    """Keeps the receipts of a running collector, checks them every CHECK_S, and reports the gaps."""
+    """Keeps the receipts of a running collector, checks them, and reports the gaps.
+
+    A restore restarts all nodes, so the next receipt has a new origin, which causes a check. Only while no receipts
+    arrive, or while something is open, does it check every CHECK_S.
+    """
 
     def __init__(
         self,
@@ -108,6 +112,7 @@ class GapWatch:
         self._check = GapCheck(receipts, state, state.folder, query)
         self._due_s = clock()
         self._has_failed = False
+        self._is_settled = False  # The last check has found all lines, and no node has started since.
         self._origins = set(receipts.origins())
         used_ids = receipts.query_ids()
         self._queries: dict[str, str] = {key: text for key, text in state.load(QUERIES, {}).items() if key in used_ids}
@@ -124,12 +129,14 @@ class GapWatch:
         if not ranges:
             return
         self._receipts.add(receipt, ranges)
+        if "backup_age_s" in answer:
+            self._receipts.note_backup(answer["backup_age_s"])
 
-        # A new origin means that a node has started, which may have followed a restore.
-        if receipt and not self._origins.issuperset(receipt):
-            if self._origins:
-                self._due_s = self._clock()
-            self._origins.update(receipt)
+        if receipt and self._origins and not self._origins.issuperset(receipt):
+            self._due_s, self._is_settled = self._clock(), False
+        elif receipt and self._is_settled:
+            self._due_s = self._clock() + CHECK_S
+        self._origins.update(receipt or ())
 
     def check_if_due(self, post: Post, *, is_last_chance: bool = False) -> None:
         """Check the receipts if that is due, or if the run is about to end and the last attempt has failed."""
@@ -137,12 +144,12 @@ class GapWatch:
             return
         known_ids = {gap.gap_id for gap in self._receipts.gaps()}
         try:
-            self._check.compare(post)
+            is_compared = self._check.compare(post)
             self._check.update_status(post)
         except Error:  # The delivery reports an outage or a refusal.
-            self._has_failed = True
+            self._has_failed, self._is_settled = True, False
         else:
-            self._has_failed = False
+            self._has_failed, self._is_settled = False, is_compared and not self._receipts.gaps()
         self._due_s = self._clock() + CHECK_S
 
         for gap in self._receipts.gaps():

@@ -47,7 +47,7 @@ class CollectResult(Struct, frozen=True):
     topic: Annotated[str, Meta(description="The topic of the records, if the cluster has topics")] | UnsetType = UNSET
     receipt: Annotated[_Numbers, Meta(description="The log has the records while it holds these")] | UnsetType = UNSET
     held: Annotated[_Numbers, Meta(description="For `check`; absent if the log may be incomplete")] | UnsetType = UNSET
-    backup_age_s: Annotated[float, Meta(description="For `check`: since the last backup began")] | UnsetType = UNSET
+    backup_age_s: Annotated[float, Meta(description="Seconds since the last backup began")] | UnsetType = UNSET
     is_reported: Annotated[bool, Meta(description="For `check`: the status has its report")] | UnsetType = UNSET
 
 
@@ -112,6 +112,8 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
         result = structs.replace(result, receipt=_receipt(seen_before, services.client.session.vector))
     if reader.check:
         result = _with_check(result, reader.check, services, request)
+    if backup_ms := services.backup_ms():
+        result = structs.replace(result, backup_age_s=(ids.now_ms() - backup_ms) / 1_000)
     response.data = msgspec.json.encode(result)
     return partial(msgspec.json.encode, result)
 
@@ -133,8 +135,6 @@ def _with_check(
         held = collector_gaps.held_records(services.client, check.origins)
         if held is not None:
             result = structs.replace(result, held={str(origin): upto for origin, upto in held.items()})
-        if backup_ms := services.backup_ms():
-            result = structs.replace(result, backup_age_s=(ids.now_ms() - backup_ms) / 1_000)
     if check.report:
         host = str(added_fields(request).get(COLLECTOR_HOST, ""))
         collector_gaps.store_report(services.client, check.report, host, request.context.timing)

@@ -14,14 +14,12 @@ from common.protocol.log_message import Incarnation
 MAX_ORIGINS = 5_000
 LAST_SECOND = 2**33  # in the year 2242
 
-_Seconds = Annotated[int, Meta(ge=0, le=LAST_SECOND)]
-
 
 class ReportedGap(Struct, frozen=True):
     """The log lacks lines that a collector has sent between two times, in seconds since 1970."""
 
-    from_s: _Seconds
-    until_s: _Seconds
+    from_s: Annotated[int, Meta(ge=0, le=LAST_SECOND, description="When it sent the first of them")]
+    until_s: Annotated[int, Meta(ge=0, le=LAST_SECOND, description="When it sent the last of them")]
 
 
 class GapReport(Struct, frozen=True):
@@ -35,5 +33,5 @@ class GapReport(Struct, frozen=True):
 class ReceiptCheck(Struct, frozen=True):
     """Asks how many records of the origins in earlier receipts the log has."""
 
-    origins: Annotated[list[Incarnation], Meta(max_length=MAX_ORIGINS)] = []
+    origins: Annotated[list[Incarnation], Meta(max_length=MAX_ORIGINS, description="From its receipts")] = []
     report: GapReport | UnsetType = UNSET
