@@ -69,7 +69,7 @@ def test_files_may_have_several_drop_queries_but_no_unknown_parameter(http):
 
     assert "undated" in ingested.json
     assert 2 == ingested.json["dropped"]
-    assert {"stored", "chunks", "cluster_id"} == collected.json.keys()
+    assert {"stored", "chunks", "cluster_id", "receipt"} == collected.json.keys()
     assert 400 == http.simulate_post("/v1/ingest?zone=UTC", body="a").status_code
 
 

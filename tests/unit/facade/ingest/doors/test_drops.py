@@ -79,6 +79,7 @@ def test_the_results_of_a_batch_keep_their_places_and_a_retry_stores_once(system
 def test_the_keys_of_the_collector_do_not_depend_on_what_is_dropped(http):
     body = collect_body(b"one\nnoise\ntwo\n")
     first = http.simulate_post("/v1/collect?drop=noise", json=body).json
+    assert first.pop("receipt")
     assert first == {"stored": 2, "chunks": [{"taken": 14}], "cluster_id": "", "dropped": 1}
     assert http.simulate_post("/v1/collect?drop=one", json=body).json["stored"] == 2
     assert sorted(texts(http)) == ["noise", "one", "two"]
