@@ -28,6 +28,7 @@ from facade.error_tracking.notes.routes import NOTE_ROUTES
 from facade.error_tracking.notes.storage import keep_erasing_earlier_versions
 from facade.error_tracking.routes import ERROR_ROUTES
 from facade.greenlet_scheduler import Event
+from facade.ingest.api.collector_gaps import CollectorGaps
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.routes import INGEST_ROUTES, POST_MESSAGES
 from facade.invitations.handler_dependencies import InvitationServices
@@ -100,4 +101,4 @@ def start_background_work(client: Client, states: Iterable[AdapterState], stop: 
 
 def status_parts(client: Client) -> list[StatusPart]:
     """What the features add to the status of the cluster."""
-    return [AlertStatusPart(client), ChangedQueries(client), CorrectedKinds(client)]
+    return [AlertStatusPart(client), ChangedQueries(client), CorrectedKinds(client), CollectorGaps(client)]

@@ -58,6 +58,7 @@ from facade.ingest.parsing.misdecoded_lines import with_encoding_notes
 from facade.ingest.parsing.record_text_parser import LineReader, SlicedLine
 from facade.ingest.parsing.systemd_journal_multiline import join_entries
 from facade.ingest.parsing.wrong_time_zone_detection import depends_on_zone, with_zone_notes
+from facade.ingest.protocols.collector_receipts import ReceiptCheck
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord, ParsedBatch, gathered
 from facade.json_nesting import check_nesting
 
@@ -161,6 +162,7 @@ class CollectRequest(Struct, frozen=True):
     key: Annotated[str, Meta(pattern=_KEY, description="Unguessable; once it has stored records, only for a repeat")]
     chunks: Annotated[list[FileChunk], Meta(max_length=10_000)]
     lost: LostRequests | UnsetType = UNSET
+    check: ReceiptCheck | UnsetType = UNSET
 
 
 class Preamble(Struct, omit_defaults=True):
@@ -248,6 +250,7 @@ class ChunkReader:
         self._defaults = defaults
         self._since_ns = since_ns
         self._codec = codec
+        self.check = request.check
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False, formats=formats)
 
         self._keys = record_keys(request.key)
