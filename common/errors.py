@@ -323,6 +323,10 @@ class NotUpgradedError(UnavailableError):
     """
 
 
+class IsolatedHostError(UnavailableError):
+    """Raised when a host refuses a client because it has restarted alone, and so cannot know who may read what."""
+
+
 class OverloadError(ServiceError):
     """Raised when a limit on concurrent work is reached; the text names the limit.
 

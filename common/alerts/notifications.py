@@ -75,6 +75,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         occurrences: for one new kind, the failures that its matches report; 0 if each match is one.
         lasted_ms: at a resolution, for how long the group has fired or was silent; 0 if that is unknown.
         made_ms: when it was made, by the clock. It is only shown, and orders nothing.
+        missing_nodes: the nodes without which the log may have been incomplete when it was made.
     """
 
     id: str
@@ -96,6 +97,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
     new_kinds: int = 0
     occurrences: int = 0
     lasted_ms: int = 0
+    missing_nodes: tuple[str, ...] = ()
 
     @property
     def is_digest(self) -> bool:

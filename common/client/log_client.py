@@ -256,6 +256,10 @@ class LogClient:
         if failures and all(isinstance(error, TimedOutError) for error in failures):
             exchange.timeout_s *= 2  # If all nodes time out, they are more likely slow than hung.
 
+    def missing_nodes(self) -> tuple[str, ...]:
+        """Return the nodes without which the log may have been incomplete in this client's latest reads."""
+        return tuple(self._session.missing_lately()) if self._session else ()
+
     async def messages(self, message_ids: Sequence[str], topics: Topics) -> list[Message]:
         """Fetch the messages with these ids, skipping those that were removed. Raises UnavailableError."""
         messages: list[Message] = []

@@ -7,6 +7,7 @@ any of those records refuses to answer.
 
 import time
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 
 import structlog
 
@@ -19,14 +20,7 @@ log = structlog.get_logger()
 SESSION_ORIGINS = 256  # most incarnations that a session remembers; each start of a node makes one
 RESET_AFTER_S = 10.0  # the default of `[storage] assemble_s`
 RESET_SHARE = 0.85  # reset after this share of `reset_after_s`, which leaves time for the next attempt of a read
-
-
-def why_incomplete(missing_nodes: Sequence[str]) -> str:
-    """Return the sentence that says why a read may be incomplete."""
-    return (
-        f"the log may be incomplete: after all hosts were down, it continues without {', '.join(missing_nodes)}. "
-        "Start each missing host to get its later messages and erasures, or remove it with `threefold cluster remove`"
-    )
+CONCURRENT_READS_S = 1.0  # A reply that came this long before the latest one may still be in use.
 
 
 class Session:
@@ -43,6 +37,7 @@ class Session:
     Attributes:
         resets: how often it was reset. What was read before a reset may no longer be in the log.
         covered_s: when a replica last covered it.
+        on_missing: is called with the nodes that a reply names as missing.
     """
 
     def __init__(self, *, reset_after_s: float = RESET_AFTER_S, clock: Callable[[], float] = time.monotonic) -> None:
@@ -53,6 +48,7 @@ class Session:
         self._vector: Vector | None = ()  # None after a change: posts change it often, and only reads need it
         self._behind_since_s: float | None = None
         self.covered_s = float("-inf")
+        self.on_missing: Callable[[Sequence[str]], object] = lambda _nodes: None
         self._missing_s: dict[str, float] = {}  # by node, when a reply last named it as missing
 
     @property
@@ -77,13 +73,20 @@ class Session:
         while len(self._seen) > SESSION_ORIGINS:
             del self._seen[next(iter(self._seen))]
 
-    def note_missing(self, nodes: Iterable[str]) -> None:
+    def note_missing(self, nodes: Sequence[str]) -> None:
         """Note that a read may have lacked the records of these nodes."""
         self._missing_s |= dict.fromkeys(nodes, self._clock())
+        self.on_missing(nodes)
 
-    def missing_within(self, seconds: float) -> list[str]:
-        """Return the nodes whose records any read of the last `seconds` may have lacked."""
-        since_s = self._clock() - seconds
+    def watch_missing(self) -> Callable[[], list[str]]:
+        """Return a function that names the nodes whose records any read from now on may have lacked."""
+        return partial(self._missing_since, self._clock())
+
+    def missing_lately(self) -> list[str]:
+        """Return the nodes whose records the latest reads may have lacked, however long ago those were."""
+        return self._missing_since(self.covered_s - CONCURRENT_READS_S)
+
+    def _missing_since(self, since_s: float) -> list[str]:
         return sorted(node for node, named_s in self._missing_s.items() if named_s >= since_s)
 
     def caught_up(self) -> None:

@@ -10,7 +10,7 @@ from collections import abc
 from dataclasses import dataclass
 from typing import Annotated, NamedTuple, overload
 
-from msgspec import UNSET, Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from common.errors import InvalidMessageError
 from common.ids import first_id, time_ms
@@ -250,7 +250,8 @@ class Heartbeat(WireRequest, frozen=True, kw_only=True):
 class ReplicaState(WireReply, frozen=True, kw_only=True):
     """The state of a logging node, in answer to Join or Heartbeat; fields as there.
 
-    `ready` is true while it serves clients. Only the answer to a Join has the `lineage`.
+    `ready` is true while it serves clients. Only the answer to a Join has the `lineage`. `unmet_nodes` are the peers
+    that did not answer when its log was begun, until it meets one of them. They are not among `missing_nodes`.
     """
 
     node: Name
@@ -262,6 +263,7 @@ class ReplicaState(WireReply, frozen=True, kw_only=True):
     pending: Vector
     watermark: Sequence
     lineage: Lineage | None = None
+    unmet_nodes: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS)] | UnsetType = UNSET
 
 
 class Replicate(WireRequest, frozen=True, kw_only=True):

@@ -98,9 +98,11 @@ class WireReply(WireMessage, frozen=True, kw_only=True, forbid_unknown_fields=Fa
     Attributes:
         missing_nodes: in a logging node's answer to a read, and in its state: the nodes that may have acknowledged
             messages which its log lacks. It is unset if the log is complete.
+        is_isolated: in such an answer: the node has restarted without them, and has met no other node since.
     """
 
     missing_nodes: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS)] | UnsetType = UNSET
+    is_isolated: bool | UnsetType = UNSET
 
 
 class Ping(WireRequest, frozen=True, kw_only=True):

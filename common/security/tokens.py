@@ -178,6 +178,10 @@ class Tokens:
         self._reload_if_changed()
         return self._by_hash.get(digest_of(sent))
 
+    def in_file(self) -> tuple[Token, ...]:
+        """The tokens of the file as of the last `find`, including any that the cluster has revoked."""
+        return self._content.token
+
     def current(self) -> tuple[Token, ...]:
         """All valid tokens."""
         self._reload_if_changed()

@@ -17,6 +17,7 @@ import structlog
 from common.errors import (
     CrossSiteError,
     ForbiddenError,
+    IsolatedHostError,
     MediaTypeError,
     MissingError,
     OutcomeUnknownError,
@@ -27,6 +28,7 @@ from common.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
+from common.incomplete_log import why_incomplete
 from common.security.tokens import Scope
 from common.telemetry import logs, request_context, tracing
 from common.telemetry.metrics import Timing
@@ -122,16 +124,16 @@ class Middleware:
         - `must_end()`: True once the client has left or lost its permission, so that long work can stop.
 
         Raises: see `Access.check`; ForbiddenError if a limited token asks about the whole cluster; CrossSiteError if a
-            page of another site posts to an operation of the scope edit or admin.
+            page of another site posts to an operation of the scope edit or admin; IsolatedHostError if this host has
+            restarted alone, and must not trust the client.
         """
         route = self._routes[str(request.uri_template)]
         request.context.route = route
         scope = route.scope(request.method, verbose="verbose" in request.params)
-        if scope not in (None, Scope.WRITE):
-            incomplete_answers.watch(request, self._services.client.session)
         # Make sure that recent revocations are known, which may need a read from the nodes. Unqueued routes such as the
         # status, and anonymous requests, skip that, so they are answered while the nodes are down.
-        for credentials in self._services.credential_logs(request.get_header):
+        credential_logs = self._services.credential_logs(request.get_header)
+        for credentials in credential_logs:
             credentials.is_in_use = True
             if scope and not route.unqueued:
                 credentials.require_current()
@@ -150,6 +152,13 @@ class Middleware:
         if topics is not None and scope in _MANAGING_SCOPES and not route.operation(request.method).selects_topics:
             raise ForbiddenError(f"the {principal} is limited to topics, and this request covers all")
         request.context.seal = partial(self._access.seal, topics)
+
+        # Whatever does more than send may depend on a log that is incomplete. Probes are answered in any state.
+        if scope not in (None, Scope.WRITE):
+            incomplete_answers.watch(request, self._services.client.session)
+            isolated_from = max((credentials.isolated_from for credentials in credential_logs), default=())
+            if isolated_from and not route.any_host and not self._access.is_allowed_in_isolation(principal):
+                raise _refusal_in_isolation(isolated_from)
 
         # Let long work notice that the client has left, or that its permission was revoked in the meantime.
         closed = request.env.get(CONNECTION_CLOSED)
@@ -181,6 +190,14 @@ class Middleware:
             spent_s,
             in_history=request.context.route.in_history,
         )
+
+
+def _refusal_in_isolation(missing_nodes: Sequence[str]) -> IsolatedHostError:
+    return IsolatedHostError(
+        "this host",
+        "it has restarted alone, so it may not know of revoked tokens and erased messages. Until it meets another "
+        f"host, only an admin token of its own token file may read, because {why_incomplete(missing_nodes)}",
+    )
 
 
 def _allow_origin(request: falcon.Request, response: falcon.Response, origin: str) -> None:

@@ -112,6 +112,7 @@ class PathRules:
         cross_origin: replaces the facade's cross-origin rules and its check of `Host`, so it suits only routes that
             have `authenticate`. It is called with `Services`, request and response, and raises an error to refuse.
         retries_503: False if the clients never repeat a request that got 503. They get no `Retry-After` with it.
+        with_warning: returns the start of a JSON body with a warning in the place where the clients look for one.
     """
 
     covers: Callable[[str], object]
@@ -122,6 +123,7 @@ class PathRules:
     public_prefix: Callable[[str], str] | None = None
     cross_origin: Callable[..., None] | None = None
     retries_503: bool = True
+    with_warning: Callable[[bytes, str], bytes] | None = None
 
     def limits(self, configured: Limits) -> Limits:
         """Return the limits on the URL and the headers of a request for one of these paths."""

@@ -131,6 +131,17 @@ class Access:
             raise
         return Permit(principal, principal.topics(scope))
 
+    def is_allowed_in_isolation(self, principal: Principal | None) -> bool:
+        """Check whether a client may still read while this host cannot know the latest revocations and erasures.
+
+        On a host with tokens, that is only an admin token of its own file, which its operator can edit.
+        """
+        if not self._tokens or self._owners:
+            return True
+        if not principal or Scope.ADMIN not in principal.scopes:
+            return False
+        return any(token.fingerprint == principal.fingerprint for token in self._tokens.in_file())
+
     def authenticate(self, header: Header, address: str) -> Principal:
         """Identify the sender of a request, and count the request against the rate limit.
 

@@ -62,6 +62,8 @@ class CredentialLog(Generic[Entry]):
     Attributes:
         entries: by their names.
         is_in_use: False until a request has had such a credential, or a read of the log has begun.
+        isolated_from: the missing nodes, if the entries were last read from a node that has restarted alone. Those may
+            know of further revocations.
     """
 
     def __init__(
@@ -75,6 +77,7 @@ class CredentialLog(Generic[Entry]):
         clock: Callable[[], float],
     ) -> None:
         self.is_in_use = False
+        self.isolated_from: tuple[str, ...] = ()
         self._client = client
         self._kind: ObjectKind[Entry] = kind
         self._copy = copy
@@ -152,7 +155,7 @@ class CredentialLog(Generic[Entry]):
         began_s = self._clock()
         is_incremental = self._position != BEGINNING
         try:
-            position, in_log = self._read()
+            last_page, in_log = self._read()
         except (ServiceError, RequestError):
             self._position = BEGINNING
             # After repeated failures, requests stop waiting for a read, and use the known entries. That is meant for
@@ -163,12 +166,14 @@ class CredentialLog(Generic[Entry]):
         if began_s < self._last_read_began_s:  # A later read has overtaken this one.
             return
 
+        position = last_page.next
         if is_incremental and self._clock() - self._last_read_began_s > OUTAGE_S:
             position = BEGINNING  # The log may have been restored meanwhile, so the next read takes all of it again.
         self._position = position
         self._in_log = in_log = self._unexpired(in_log)
         self._last_read_began_s = began_s
         self._failures = 0
+        self.isolated_from = (last_page.missing_nodes or ()) if last_page.is_isolated else ()
 
         # A known revocation is kept even if a restore has removed it from the log, and `poll` then stores it again. If
         # the copy on disk was unreadable so far, try it again, because it may have further revocations.
@@ -187,8 +192,8 @@ class CredentialLog(Generic[Entry]):
         now_ms = ids.now_ms()
         return {name: entry for name, entry in entries.items() if not self._kind.has_expired(entry, now_ms)}
 
-    def _read(self) -> tuple[str, dict[str, Entry]]:
-        """Read the topic from the current position to its end. Return the new position and all entries so far."""
+    def _read(self) -> tuple[Arrived, dict[str, Entry]]:
+        """Read the topic from the current position to its end. Return the last page and all entries so far."""
         position = self._position
         table = ObjectTable(self._kind)
         earlier = {} if position == BEGINNING else self._in_log
@@ -198,7 +203,7 @@ class CredentialLog(Generic[Entry]):
             table.add(message.msg for message in page.entries)
             position = page.next
             if not page.more:
-                return position, earlier | table.entries
+                return page, earlier | table.entries
 
     def _save(self) -> None:
         """Write the entries to the copy on disk, and remember any error for `warnings`.

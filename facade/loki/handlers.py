@@ -11,7 +11,6 @@ from msgspec import UNSET, Struct
 from msgspec.json import encode
 
 from common import VERSION, ids
-from common.client.read_your_writes import why_incomplete
 from common.errors import RequestError
 from common.query.loki.logql_syntax_tree import LogQuery
 from common.text import durations
@@ -230,10 +229,18 @@ def _sampled_fields(source: LogSource, params: Parameters) -> dict[str, field_de
     return field_detection.fields(source, (entry.line for entry in entries))
 
 
+def with_warning(body: bytes, warning: str) -> bytes:
+    """Put a warning first in the `warnings` of an encoded result, which are all that Grafana shows of such things."""
+    success, listed = b'{"status":"success",', b'"warnings":['
+    if not body.startswith(success):
+        return body
+    rest = body.removeprefix(success)
+    rest = b"," + rest.removeprefix(listed) if rest.startswith(listed) else b"]," + rest
+    return success + listed + encode(warning) + rest
+
+
 def _envelope(source: LogSource, data: LokiData) -> LokiResult:
     warnings = [*source.caveats.sentences(), *source.hints]
-    if missing_nodes := source.missing_nodes():  # Grafana shows only this property.
-        warnings.insert(0, why_incomplete(missing_nodes))
     return LokiResult(status="success", warnings=warnings or UNSET, data=data)
 
 

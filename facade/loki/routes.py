@@ -26,7 +26,9 @@ from facade.loki.tail import tail
 LOKI_PREFIX = "/loki/"
 # Grafana expands variables to long lists, and sends them with GET. httptools parses no longer URL than this.
 LOKI_URL_BYTES = 65_535
-_RULES = PathRules(lambda path: path.startswith(LOKI_PREFIX), url_bytes=LOKI_URL_BYTES)
+_RULES = PathRules(
+    lambda path: path.startswith(LOKI_PREFIX), url_bytes=LOKI_URL_BYTES, with_warning=handlers.with_warning
+)
 
 _IN_PATH: Named = {
     "label": (Annotated[str, Meta(pattern=f"^{LABEL_NAME}$", examples=["service_name"])], "Name of a label"),

@@ -12,8 +12,8 @@ from itertools import combinations
 from operator import attrgetter
 from typing import NamedTuple
 
-from common.client.read_your_writes import why_incomplete
 from common.cluster.settings_comparison import MAP_ON_LOOPBACK, Difference
+from common.incomplete_log import why_incomplete
 from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.requests_and_replies import State
 from common.text.durations import rough_duration

@@ -310,6 +310,7 @@ def merged(old: Notification, new: Notification) -> Notification:
         ids=(*old.ids, *new.ids)[:LINES],
         from_ms=min(old.from_ms, new.from_ms),
         to_ms=max(old.to_ms, new.to_ms),
+        missing_nodes=new.missing_nodes or old.missing_nodes,
     )
 
 

@@ -127,7 +127,7 @@ class Outbox:
         `origin` identifies the rule among those that have had its name. `is_earlier` means that `rule` has been edited
         since, so the deliveries keep a copy of it for their wording.
         """
-        notification = notification.found_by(rule.query)
+        notification = replace(notification.found_by(rule.query), missing_nodes=self._client.missing_nodes())
 
         # The draft has no destination yet. It goes to those of the rule's latest version, even if `rule` is an earlier
         # one.
@@ -401,7 +401,7 @@ class Outbox:
         It closes the alert at the same destination. It keeps the alert's group and start, but reports no matches.
         """
         now_ms = self._now_ms()
-        ending = replace(firing.notification, id=secrets.token_hex(16), occasion=Occasion.UNWATCHED)
+        ending = replace(firing.notification, id=secrets.token_hex(16), occasion=Occasion.UNWATCHED, missing_nodes=())
         ending = replace(ending, made_ms=now_ms, to_ms=max(now_ms, ending.to_ms), count=0, ids=(), values=())
         return replace(firing.copy_for(firing.destination), notification=ending)
 

@@ -154,6 +154,7 @@ class AlertService:
             made_ms=now_ms,
             from_ms=now_ms - 3_600_000,  # for the link
             to_ms=now_ms,
+            missing_nodes=self._client.missing_nodes(),
         )
 
         async def attempt(destination: str) -> Delivery:

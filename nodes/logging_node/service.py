@@ -215,7 +215,9 @@ class LoggingNode:
                 return refusal
             self._serving += 1
         # A node may return while the read runs, so note before it begins whose records the log may lack.
-        missing_nodes = self._replicator.core.membership.missing_nodes if hasattr(request, "session") else ()
+        membership = self._replicator.core.membership
+        missing_nodes = membership.missing_nodes if hasattr(request, "session") else ()
+        is_isolated = membership.is_isolated
         try:
             reply = await self._answer(request)
         except RefusedError as error:
@@ -230,7 +232,9 @@ class LoggingNode:
         # A client repeats a long poll, and a request that is still pending. Neither counts as served.
         if is_client and not isinstance(request, Tail) and not _is_pending(reply):
             self._served += 1
-        return structs.replace(reply, missing_nodes=missing_nodes) if missing_nodes else reply
+        if missing_nodes:
+            return structs.replace(reply, missing_nodes=missing_nodes, is_isolated=is_isolated or UNSET)
+        return reply
 
     async def _answer(self, request: Request) -> Reply:
         """Run the handler of a request within its time limit.

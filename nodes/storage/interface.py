@@ -18,6 +18,7 @@ from common.topics import Topics
 from nodes.storage.value_types import (
     ALL_IDS,
     EVERY_TOPIC,
+    Absences,
     Claim,
     DiskUsage,
     IdRange,
@@ -41,7 +42,7 @@ class ReplicaLog(Protocol):
     ) -> Range: ...
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]: ...
     async def new_incarnation(self) -> int: ...
-    async def store_lineage(self, lineage: Lineage, missing_nodes: frozenset[str]) -> None: ...
+    async def store_lineage(self, lineage: Lineage, absences: Absences) -> None: ...
 
 
 class Journal(ReplicaLog, Protocol):

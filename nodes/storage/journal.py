@@ -46,6 +46,7 @@ from nodes.storage.value_types import (
     EVERY_TOPIC,
     KEEP_ALL,
     SCAN_S,
+    Absences,
     Claim,
     DiskUsage,
     IdRange,
@@ -200,9 +201,9 @@ class SqliteJournal:
         """Draw an incarnation, store and return it."""
         return await self.engine.new_incarnation()
 
-    async def store_lineage(self, lineage: Lineage, missing_nodes: frozenset[str]) -> None:
-        """Store the lineage and the missing nodes that `opened` has at the next start."""
-        await self.engine.update(partial(metadata_tables.set_lineage, lineage=lineage, missing_nodes=missing_nodes))
+    async def store_lineage(self, lineage: Lineage, absences: Absences) -> None:
+        """Store the lineage and the absences that `opened` has at the next start."""
+        await self.engine.update(partial(metadata_tables.set_lineage, lineage=lineage, absences=absences))
 
     def watch_commits(self, on_committed: Callable[[Sequence[Range]], object]) -> None:
         """Set the function that gets the ranges of each commit, in the event loop, before the commit returns."""

@@ -465,6 +465,28 @@ def checksums_of(message_ids: Sequence[str], texts: Sequence[str], fields: Seque
     return map(zlib.crc32, map(str.encode, map(" ".join, parts)))
 
 
+class Absences(NamedTuple):
+    """Whose acknowledged records a log may lack. The sets have the addresses of logging nodes.
+
+    Attributes:
+        missing: the log was continued without them after all had stopped. It needs each of them.
+        unmet: the log was begun on an empty disk while none of them answered, so they may have an older one. Any one of
+            them can settle that.
+        is_isolated: this node has restarted without the `missing` ones, and has met no other node since.
+    """
+
+    missing: frozenset[str] = frozenset()
+    unmet: frozenset[str] = frozenset()
+    is_isolated: bool = False
+
+    def among(self, configured: Iterable[str]) -> tuple[str, ...]:
+        """Return the nodes without which the log may be incomplete. One that was removed no longer counts."""
+        return tuple(address for address in configured if address in self.missing or address in self.unmet)
+
+
+NO_ABSENCES = Absences()
+
+
 @dataclass(frozen=True, slots=True)
 class Opened:
     """The contents of a journal when it is opened.
@@ -475,14 +497,14 @@ class Opened:
         in_sync: the last in-sync set that was stored; None if there is none. It has no members if the disk had no room
             for a later one.
         lineage: the last one that was stored.
-        missing_nodes: the addresses of the nodes whose acknowledged records it may lack.
+        absences: those that were stored with the lineage.
     """
 
     incarnation: int
     vector: Mapping[int, int] = field(default_factory=dict)
     in_sync: InSyncSet | None = None
     lineage: Lineage = field(default_factory=Lineage)
-    missing_nodes: frozenset[str] = frozenset()
+    absences: Absences = NO_ABSENCES
 
 
 class Range(Struct, frozen=True):

@@ -69,16 +69,15 @@ def erase_ids(
                 f"{message_id!r} is not an id; give a list such as ['01a21be3-a40a-7413-b950-8fccfa8ab842']"
             )
     unknown: list[str] = []
-    warning = {}
+    remarks = {}
     for start in range(0, len(wanted), IDS_AT_ONCE):
         batch = wanted[start : start + IDS_AT_ONCE]
         response, _ = connection.answer("POST", path, json.dumps({"ids": batch}).encode(), _HEADERS, timeout_s=COUNT_S)
         unknown += response["unknown"]
-        if "warning" in response:
-            warning = {"warning": response["warning"]}
+        remarks |= {name: response[name] for name in ("warning", "state") if name in response}
         if on_progress:
             on_progress(start + len(batch), len(wanted))
-    return {"erased": len(wanted) - len(unknown), "unknown": unknown, **warning}
+    return {"erased": len(wanted) - len(unknown), "unknown": unknown, **remarks}
 
 
 def records(connection: Connection, topics: Mapping[str, str]) -> Iterator[dict[str, Any]]:

@@ -33,8 +33,9 @@ class LogServer(MCPServer[None]):
     def __init__(self, client: Client) -> None:
         super().__init__("threefold", instructions=INSTRUCTIONS, version=VERSION)
         self._parameters: dict[str, list[str]] = {}  # by tool
-        self._incomplete: list[str] = []  # the reason of each answer that may have been incomplete
-        client.on_incomplete(self._incomplete.append)
+        self._incomplete_answers = 0  # how many of the client's answers may have been incomplete
+        self._why_incomplete = ""  # the reason of the latest one
+        client.on_incomplete(self._note_incomplete)
         tools = Tools(client)
         for tool in tools.all():
             # Structured output would repeat each result, and double its size.
@@ -53,14 +54,23 @@ class LogServer(MCPServer[None]):
         if unknown := sorted(arguments.keys() - parameters):
             raise ToolError(f"{name} has no argument {unknown[0][:40]!r}; it takes {', '.join(parameters)}")
         given = {key: value for key, value in arguments.items() if value is not None}  # some models send null for unset
-        earlier_reasons = len(self._incomplete)
+        incomplete_before = self._incomplete_answers
+
+        def warnings() -> list[str]:
+            """Failures get these too: the message that a tool has not found may be on a missing host."""
+            return [f"Warning: {self._why_incomplete}."] if self._incomplete_answers > incomplete_before else []
+
         try:
             result = await super().call_tool(name, given, context)
         except UnexpectedToolError as error:
             if isinstance(error.__cause__, Error | QueryError | ValueError):
                 reason = escape_invisible(shortened(str(error.__cause__), TEXT_CHARACTERS))
-                raise ToolError(f"{reason}\n{ERROR_NOTICE}") from error
+                raise ToolError("\n".join([reason, *warnings(), ERROR_NOTICE])) from error
             raise
-        if isinstance(result, CallToolResult) and len(self._incomplete) > earlier_reasons:
-            result.content.append(TextContent(type="text", text=f"Warning: {self._incomplete[-1]}."))
+        if isinstance(result, CallToolResult):
+            result.content += [TextContent(type="text", text=warning) for warning in warnings()]
         return result
+
+    def _note_incomplete(self, reason: str) -> None:
+        self._why_incomplete = reason
+        self._incomplete_answers += 1

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import click
 
-from common.client.read_your_writes import why_incomplete
 from common.data_folder import last_backup_record
 from common.errors import DamagedError, FatalError, StoreError
 from common.file_helpers import explained
+from common.incomplete_log import why_incomplete
 from common.runtime import memory_budget
 from common.text.plurals import counted
 from nodes.storage import recovery
@@ -67,9 +67,14 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
         try:
             if journal not in running:  # A log that is being written may look damaged.
                 recovery.check_log(journal)
-            missing_nodes[journal] = sorted(recovery.missing_nodes_of(journal).intersection(nodes))
+            missing_nodes[journal] = recovery.absences_of(journal).among(nodes)
             outcomes[journal] = backups.save(
-                journal, folder, settings.archive.url, full=full, memory=memory_budget.shares(settings)
+                journal,
+                folder,
+                settings.archive.url,
+                full=full,
+                memory=memory_budget.shares(settings),
+                missing_nodes=missing_nodes[journal],
             )
         except FatalError as error:  # the lock of the folder
             raise FatalError(f"another backup is writing to {folder}: repeat this command when it has ended") from error
@@ -94,7 +99,7 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
     _remember(journal.parent, folder.resolve(), saved.time_ms, full=full)
 
 
-def _fail_if_incomplete(missing_nodes: list[str]) -> None:
+def _fail_if_incomplete(missing_nodes: tuple[str, ...]) -> None:
     """Raise FatalError if the log, and so its backup, may lack what some nodes have acknowledged."""
     if missing_nodes:
         raise FatalError(f"{why_incomplete(missing_nodes)}. Then back up again")

@@ -19,10 +19,12 @@ from common.cluster.host_roster import RosterFile
 from common.config import data_folder_lookup, expanded
 from common.errors import FatalError, StoreError
 from common.file_helpers import explained, write_flushed
+from common.incomplete_log import why_backup_is_incomplete
 from common.text.plurals import counted
 from common.topics import shown_name
 from nodes.storage import recovery
 from nodes.storage.recovery import backups
+from scripts.client.incomplete_answers import DEGRADED
 from scripts.launcher import cluster_secret
 from scripts.launcher.local_cluster import Cluster
 from scripts.recovery import last_restore_record
@@ -57,6 +59,7 @@ class RestoreCommand:
         self._url = ""  # of the bucket that is read
         self._needs_bucket = True
         self._backup_ms = 0  # when the backup began, if it says so
+        self._missing_nodes: tuple[str, ...] = ()  # those without which the backup may be incomplete
 
     def run(self) -> None:
         """Restore the journal and report the result. Each failure becomes a FatalError with advice."""
@@ -110,12 +113,19 @@ class RestoreCommand:
         has_positions = os.path.lexists(os.path.realpath(self._source) + last_restore_record.POSITIONS_SUFFIX)
         if has_positions and "--merge" not in self._flags:
             note("to collect the lines since the backup again, start the host with `sudo threefold setup --refill`")
+        if self._missing_nodes:
+            warn(
+                f"{why_backup_is_incomplete(self._missing_nodes)}. Start those hosts if they still have their logs. "
+                "Otherwise prefer a backup of one of them, or repeat the latest erasures and revocations"
+            )
         if outcome.gaps:
             show_gaps(outcome.gaps)
             raise FatalError(
                 f"the restore is partial: {lost_messages(outcome.gaps):,} of {outcome.manifest.messages:,} "
                 f"messages cannot be read. Before you start the host, run {self._repair_command()}"
             )
+        if self._missing_nodes:
+            raise click.exceptions.Exit(DEGRADED)
 
     def _restore(self) -> backups.Restored:
         """Check the source and the target, restore the journal, and record the restore in the data folder.
@@ -211,6 +221,7 @@ class RestoreCommand:
                 f"change that setting, and run {self._retry()}"
             )
         self._backup_ms = label.time_ms
+        self._missing_nodes = label.missing_nodes
         if label.time_ms:
             note(f"this is the {'partial ' if label.is_partial else ''}backup of {ids.text_of_ms(label.time_ms)}")
 

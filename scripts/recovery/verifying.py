@@ -9,6 +9,7 @@ import click
 from common import config, ids
 from common.errors import FatalError, StoreError
 from common.file_helpers import explained
+from common.incomplete_log import why_backup_is_incomplete
 from common.text.plurals import counted
 from nodes.storage import recovery
 from nodes.storage.recovery import backups
@@ -18,7 +19,7 @@ from scripts.recovery.operator_advice import ARCHIVE_ADVICE, Commands, database_
 def verify(folder: Path, path: Path) -> None:
     """Rehearse a restore of the latest backup in a folder, and print the result. `path` is the configuration file.
 
-    Raises FatalError with advice if the backup is damaged or partial, or cannot be checked.
+    Raises FatalError with advice if the backup is damaged or partial, may be incomplete, or cannot be checked.
     """
     database = database_in(folder)
     settings = config.load(path, os.environ)
@@ -67,6 +68,11 @@ def verify(folder: Path, path: Path) -> None:
         raise FatalError(
             f"the latest backup in {folder} is partial. Before it, {verdict}. {repair_advice}. "
             f"If the host is lost, {partial_restore} restores the latest one"
+        )
+    if label.missing_nodes:
+        raise FatalError(
+            f"{verdict}, but {why_backup_is_incomplete(label.missing_nodes)}. "
+            "Start or remove each missing host, and back up again"
         )
     click.echo(f"verified {folder}: {verdict}")
     if url:

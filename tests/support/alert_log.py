@@ -124,6 +124,8 @@ class ModelLog:
         if isinstance(request, FindErased):
             return FoundErased(ids=tuple(filter(self.journal.erased.__contains__, request.ids)), node=self.host)
         reply = await self._answer(request)
+        if self.world.missing_nodes and hasattr(request, "session"):
+            reply = replace(reply, missing_nodes=self.world.missing_nodes)
         return replace(reply, node=self.host, vector=tuple(map(VectorEntry._make, self.vector.items())))
 
     async def _answer(self, request):

@@ -166,6 +166,7 @@ class AlertWorld:
         offline: the hosts that cannot reach the receivers.
         unmerged: pairs of a host and an origin whose records that host does not copy yet.
         host_entries: the hosts that are stored with each rule, as a facade does for status rules.
+        missing_nodes: those without which the logging nodes say that the log may be incomplete.
         lost_replies: the number of further appends whose replies get lost.
         is_full: the logging nodes refuse what the alert services write.
         skew_ms: how far the clock of each host is ahead.
@@ -181,7 +182,7 @@ class AlertWorld:
         self.blocked, self.apart, self.lost_replies = set(), set(), 0
         self.offline = set()
         self.unmerged = set()
-        self.host_entries = ()
+        self.host_entries = self.missing_nodes = ()
         self.requests, self.changed = Counter(), asyncio.Event()
         self._tasks = []
 

@@ -128,13 +128,13 @@ class NoticeLayout(Layout):
     It has no query, no ids and no bookkeeping fields; the links lead to those.
     """
 
-    def body(self, contents: Contents) -> str:
+    def _paragraphs(self, contents: Contents) -> str:
         """Return up to three paragraphs: the facts (or a summary's entries), example lines, and the time and rule."""
         whole = combined(contents)
 
         # A daily digest and a list of several new kinds keep the layout of the base class.
         if whole.notification.is_digest or whole.notification.new_kinds > 1:
-            return super().body(contents)
+            return super()._paragraphs(contents)
         if len(contents) > 1:
             facts = "\n".join(self._summary_lines(contents))
             said = ""

@@ -113,8 +113,14 @@ def combined(contents: Contents) -> NotificationContent:
         ids=tuple(line.id for line in lines),
         from_ms=min(starts_ms, default=0),
         to_ms=max(part.to_ms for part in notifications),
+        missing_nodes=missing_nodes(contents),
     )
     return NotificationContent(notification, leading.rule, lines)
+
+
+def missing_nodes(contents: Contents) -> tuple[str, ...]:
+    """Return the nodes without which the log may have been incomplete when any of some notifications was made."""
+    return tuple(sorted({node for content in contents for node in content.notification.missing_nodes}))
 
 
 def alert_key(notification: Notification, by: Sequence[str]) -> str:

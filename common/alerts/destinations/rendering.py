@@ -9,7 +9,7 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 
 import msgspec
@@ -17,10 +17,11 @@ import msgspec
 from common import ids
 from common.alerts import daily_digest_rows
 from common.alerts.destinations import new_message_kinds_text
-from common.alerts.destinations.notification_content import Contents, NotificationContent, combined
+from common.alerts.destinations.notification_content import Contents, NotificationContent, combined, missing_nodes
 from common.alerts.notifications import CAUSE, LINES, PATTERN, PROBLEM, Notification, Occasion
 from common.alerts.rules import RuleKind
 from common.error_tracking.extract_error_headline import error_line, without_trace
+from common.incomplete_log import why_incomplete
 from common.protocol.log_message import Message
 from common.query.records import service_and_host
 from common.query.records.original_number_spellings import as_sent
@@ -38,6 +39,7 @@ FACT_BYTES = 300  # The limit on the query, on the labels, and on the computed v
 VALUE_BYTES = 120  # The limit on a group value.
 NAME_BYTES = 60  # The limit on a dimension, on the list of topics, and on the value of a field.
 NOTE_BYTES = 700  # The limit on the note on an error. The longest one fits with its author, if it is in ASCII.
+WARNING_BYTES = 400  # The limit on the reason why the log may be incomplete.
 SAMPLES_BYTES = 1_000  # what a summary leaves for its lines and their ids, at least
 
 SEPARATOR = " \N{MIDDLE DOT} "  # between links
@@ -70,6 +72,15 @@ class Layout:
     escapes: Mapping[str, str] = field(default_factory=dict)
 
     def body(self, contents: Contents) -> str:
+        """Return the body of a message. If the log may have been incomplete, it says that before anything else."""
+        warning = self._warning(contents)
+        return warning + replace(self, limit=self.limit - len(warning.encode()))._paragraphs(contents)
+
+    def _warning(self, contents: Contents) -> str:
+        nodes = missing_nodes(contents)
+        return f"Warning: {plain(why_incomplete(nodes), WARNING_BYTES, self.escapes)}.\n\n" if nodes else ""
+
+    def _paragraphs(self, contents: Contents) -> str:
         """Return up to four paragraphs: the computed values, the lines, the groups of a summary, and the metadata.
 
         A phone shows only the start, so what went wrong comes first. The lines get the room that the rest leaves.
@@ -90,7 +101,7 @@ class Layout:
 
     def fitting(self, contents: Contents) -> int:
         """Count the leading notifications that fit into the body of one summary."""
-        room = self.limit - SAMPLES_BYTES - len(self._metadata(contents[0]).encode())
+        room = self.limit - SAMPLES_BYTES - len(f"{self._warning(contents)}{self._metadata(contents[0])}".encode())
         return count_within(room, (len(entry.encode()) + 1 for entry in self._summary_lines(contents)))
 
     def _captioned(self, facts: list[tuple[str, str]]) -> str:

@@ -57,11 +57,6 @@ class LogSource:
         self.caveats = Caveats()
         self.hints: list[str] = []
         self._slices = TimeSlices(client.scheduler)
-        self._began_s = client.clock()
-
-    def missing_nodes(self) -> list[str]:
-        """The nodes whose messages the reads so far may have lacked."""
-        return self._client.session.missing_within(self._client.clock() - self._began_s)
 
     def pipeline(self, query: LogQuery) -> LogPipeline:
         """The work for a log query under the settings of this server; raises RequestError."""

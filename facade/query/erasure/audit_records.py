@@ -28,10 +28,13 @@ class _ErasureBegin(Struct, tag="begin"):
     messages: int
 
 
-class _ErasureEnd(Struct, tag="end"):
+class _ErasureEnd(Struct, tag="end", omit_defaults=True):
+    """With `missing_nodes`, it has run to its end on a log that may have lacked matches, and is shown as unfinished."""
+
     id: str
     state: Literal["complete", "interrupted"]
     erased: int
+    missing_nodes: tuple[str, ...] = ()
 
 
 class _ErasureById(Struct, tag="id"):
@@ -46,11 +49,28 @@ def record_begin(client: Client, token: str, stored_topics: Collection[str], mes
     return replace(_record(_store(client, entry), entry), erased=0)
 
 
-def record_end(client: Client, record: ErasureRecord, *, is_complete: bool) -> ErasureRecord:
-    """Record how an erasure has ended; raises ServiceError."""
-    entry = _ErasureEnd(record.id, "complete" if is_complete else "interrupted", record.erased or 0)
+def record_end(client: Client, record: ErasureRecord, missing_nodes: Sequence[str]) -> ErasureRecord:
+    """Record that an erasure has run to its end; raises ServiceError.
+
+    It is complete only if no nodes were missing while it looked for its matches.
+    """
+    state: Literal["complete", "interrupted"] = "interrupted" if missing_nodes else "complete"
+    entry = _ErasureEnd(record.id, state, record.erased or 0, tuple(missing_nodes))
     _store(client, entry)
-    return replace(record, state=entry.state)
+    return _ended(record, entry)
+
+
+def record_interruption(client: Client, record: ErasureRecord) -> None:
+    """Record that an erasure has stopped before its end; raises ServiceError."""
+    _store(client, _ErasureEnd(record.id, "interrupted", record.erased or 0))
+
+
+def why_unfinished(missing_nodes: Sequence[str]) -> str:
+    """Say that an erasure cannot reach the messages of some missing nodes, and what to do."""
+    return (
+        f"the erasure is unfinished, because further messages may be on {', '.join(missing_nodes)}, and would return "
+        "from there. Repeat it once each missing host has been started, or removed with `threefold cluster remove`"
+    )
 
 
 def read_by_query(client: Client, within: Topics, timing: Timing) -> list[ErasureRecord]:
@@ -72,7 +92,7 @@ def read_by_query(client: Client, within: Topics, timing: Timing) -> list[Erasur
     # A record without an end stays "unfinished": its erasure is still running, or could not record its end.
     for index, record in enumerate(records):
         if end := ends.get(record.id):
-            records[index] = replace(record, state=end.state, erased=end.erased)
+            records[index] = _ended(record, end)
     return records
 
 
@@ -100,6 +120,12 @@ def read_by_id(client: Client, before: str, limit: int, timing: Timing) -> list[
             if len(records) == limit:
                 break
     return records
+
+
+def _ended(record: ErasureRecord, end: _ErasureEnd) -> ErasureRecord:
+    if end.missing_nodes:
+        return replace(record, state="unfinished", erased=end.erased, reason=why_unfinished(end.missing_nodes))
+    return replace(record, state=end.state, erased=end.erased)
 
 
 def _is_within(topics: list[str], within: Topics) -> bool:

@@ -47,7 +47,7 @@ from common.query.protocol.summary_requests import Count, Counted
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
 from facade import compression_and_charsets, problem_details
-from facade.api import json_body, middleware, query_string, responses, topics
+from facade.api import incomplete_answers, json_body, middleware, query_string, responses, topics
 from facade.api.health_and_status import NO_STORE
 from facade.client.client import Client
 from facade.query import search_params
@@ -116,7 +116,7 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
     try:
         body = _decode_request(request)
         services = services.within(_topics(services, request, body))
-        query, max_erased = _query_and_limit(body, services)
+        query, max_erased, was_incomplete = _query_and_limit(body, services)
     except RequestError as error:  # `on_error` would log its text, which may quote the query
         members = {"position": error.position, **error.advice} if isinstance(error, QueryError) else {}
         middleware.set_error(request, response, error, **members)
@@ -135,6 +135,8 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
     # The request is confirmed. Refuse it if it is not allowed, or would erase more than the preview showed.
     if refusal := _refusal_if_copied_host(services) or _refusal(body, matches, refusals):
         raise refusal
+    if was_incomplete and not incomplete_answers.missing_nodes(request):  # Their matches may be outside of its range.
+        raise ChangedMatchesError(f"hosts were missing at the time of the preview; {_ASK_AGAIN}")
     if len(matches) > max_erased:
         raise ChangedMatchesError(
             f"{len(matches):,} messages match now, but the preview had {max_erased:,}; {_ASK_AGAIN}"
@@ -145,7 +147,7 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
     if body.at_most is not UNSET:
         max_erased = min(max_erased, body.at_most)
     warning = _warning(services, matches.warning)
-    progress = _erase(client, matches, max_erased, context.client, context.must_end, warning=warning)
+    progress = _erase(client, matches, max_erased, request, warning=warning)
 
     # The erasure runs as `progress` is consumed: by the stream, which then releases the slot, or right here.
     if (
@@ -215,7 +217,8 @@ def erase_message(services: QueryServices, request: falcon.Request, response: fa
     erased = services.client.erase(message_id, request.context.timing)
     response.set_header("X-Logging-Node", erased.node)
     if not erased.known:
-        raise MissingError(f"there is no message {message_id}")
+        unfinished = _why_unfinished(request)
+        raise MissingError(f"there is no message {message_id}" + (f"; {unfinished}" if unfinished else ""))
     _record_ids(services.client, request, [message_id, *other_parts], erased.node)
     if (warning := _warning(services, about_parts)) is not UNSET:
         response.set_header("X-Warning", warning)
@@ -243,8 +246,13 @@ def erase_by_ids(services: QueryServices, request: falcon.Request, response: fal
         known_ids = [message_id for message_id in message_ids if message_id not in unknown]
         _record_ids(client, request, [*known_ids, *other_parts], erased.node)
 
+    # A known message stays erased when a missing host returns, but an unknown one may arrive from there.
+    unfinished = _why_unfinished(request) if unknown else ""
     outcome = ErasureOutcome(
-        erased=len(message_ids) - len(unknown), unknown=sorted(unknown), warning=_warning(services, about_parts)
+        erased=len(message_ids) - len(unknown),
+        unknown=sorted(unknown),
+        warning=_warning(services, about_parts, unfinished),
+        state="unfinished" if unfinished else UNSET,
     )
     json_body.answer(response, outcome)
 
@@ -263,10 +271,16 @@ def _refusal_if_copied_host(services: QueryServices) -> NotErasableError | None:
     )
 
 
-def _warning(services: QueryServices, about_parts: str) -> str | UnsetType:
-    """Say what may remain after an erasure: copies in the archive, or parts of long entries."""
+def _warning(services: QueryServices, *others: str) -> str | UnsetType:
+    """Say what may remain after an erasure: copies in the archive, and what the `others` say that are not empty."""
     about_archive = f"erased messages may stay in the archive: {services.doubt}" if services.doubt else ""
-    return "; ".join(filter(None, (about_archive, about_parts))) or UNSET
+    return "; ".join(filter(None, (about_archive, *others))) or UNSET
+
+
+def _why_unfinished(request: falcon.Request) -> str:
+    """Say that missing hosts may have further messages to erase, or return "" if the log is complete."""
+    missing_nodes = incomplete_answers.missing_nodes(request)
+    return erasure_records.why_unfinished(missing_nodes) if missing_nodes else ""
 
 
 def _record_ids(client: Client, request: falcon.Request, message_ids: Sequence[str], node: str) -> None:
@@ -318,10 +332,11 @@ def _matches_empty_message(query: search_params.Query, stored_topics: Iterable[s
     return any(Matcher(query.search).matches(Message("", "", topic=topic)) for topic in stored_topics)
 
 
-def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[search_params.Query, int]:
+def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[search_params.Query, int, bool]:
     """Validate an erasure request, and return its query and the maximum number of messages that it may erase.
 
-    If the body has the confirmation from a preview, both are limited to what that preview covered.
+    If the body has the confirmation from a preview, both are limited to what that preview covered. The third value is
+    True if the log may have been incomplete at that preview.
     """
     client = services.client
     query = _parse_query(body, services)
@@ -334,7 +349,7 @@ def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[sea
                 "the query requires nothing of a message, so it may match nearly all of them; "
                 "to erase those, set confirm to the confirmation of its preview instead of true"
             )
-        return query, MOST_MESSAGES
+        return query, MOST_MESSAGES, False
 
     preview = _CONFIRMATION.fullmatch(body.confirm)
     if not preview:
@@ -344,9 +359,10 @@ def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[sea
     previewed_count = int(preview["messages"])
 
     # A confirmation is derived from the request, its range and its count. Compute it again to check that they agree.
-    if body.confirm != _confirmation(body, client, query, previewed_count):
-        raise ChangedMatchesError(f"the confirmation belongs to another query, topic or time range; {_ASK_AGAIN}")
-    return query, min(previewed_count, MOST_MESSAGES)
+    for was_incomplete in (False, True):
+        if body.confirm == _confirmation(body, client, query, previewed_count, is_incomplete=was_incomplete):
+            return query, min(previewed_count, MOST_MESSAGES), was_incomplete
+    raise ChangedMatchesError(f"the confirmation belongs to another query, topic or time range; {_ASK_AGAIN}")
 
 
 def _parse_query(body: ErasureRequest, services: QueryServices) -> search_params.Query:
@@ -368,14 +384,18 @@ def _parse_query(body: ErasureRequest, services: QueryServices) -> search_params
     return dataclasses.replace(query, search=with_later_parts(query.search))
 
 
-def _confirmation(body: ErasureRequest, client: Client, query: search_params.Query, messages: int) -> str:
+def _confirmation(
+    body: ErasureRequest, client: Client, query: search_params.Query, messages: int, *, is_incomplete: bool
+) -> str:
     """Return the string that a client sends back to confirm a preview: its range, its count and a request digest.
 
     It only guards against mistakes, so it needs no secret.
     """
     # `c1` is the version of this format. The digest also ties the result to the search and the topics.
     bounds = f"c1.{query.after}.{query.before}.{messages}"
-    asked = (bounds, query.search, client.topics and sorted(client.topics), str(body.since), str(body.until))
+    asked = [bounds, query.search, client.topics and sorted(client.topics), str(body.since), str(body.until)]
+    if is_incomplete:
+        asked.append("incomplete")
     return f"{bounds}.{hashlib.sha256(msgspec.json.encode(asked)).hexdigest()[:16]}"
 
 
@@ -519,6 +539,8 @@ def _preview(
         fields, examined = preview_matched_fields.count(client.scheduler, matches.query.search, messages)
     text = body.query or body.q or ""
     further_matches = functools.partial(_further_matches, body, services, len(matches), request)
+    unfinished = _why_unfinished(request)
+    confirmation = _confirmation(body, client, matches.query, len(matches), is_incomplete=bool(unfinished))
     return ErasurePreview(
         messages=len(matches),
         topics=[
@@ -528,10 +550,10 @@ def _preview(
         examined=examined,
         sample=[message_body(message, services.default_topic) for message in matches.sample],
         is_broad=_matches_empty_message(matches.query, ("", *matches.by_topic)),
-        confirmation=UNSET if refusal else _confirmation(body, services.client, matches.query, len(matches)),
+        confirmation=UNSET if refusal else confirmation,
         refusal=str(refusal) if refusal else UNSET,
         hint=hint or UNSET,
-        warning=matches.warning or UNSET,
+        warning="; ".join(filter(None, (matches.warning, unfinished))) or UNSET,
         found=UNSET if matches.found == len(matches) else matches.found,
         url_encoded=further_matches(url_encoded_addresses.widened(text, services.formats)),
         partial=further_matches(bare_numbers.with_wildcards(text)),
@@ -556,13 +578,14 @@ def _further_matches(
 
 
 def _erase(
-    client: Client, matches: _Matches, limit: int, token: str, must_end: Callable[[], bool], *, warning: str | UnsetType
+    client: Client, matches: _Matches, limit: int, request: falcon.Request, *, warning: str | UnsetType
 ) -> Generator[ErasureRecord, None, None]:
     """Erase the matches page by page, yielding the audit record at the start, after each page, and at the end.
 
-    `token` names who asked for it. Raises ChangedMatchesError rather than erase more than `limit` messages. After that
-    or another of _FAILURES, the erasure is recorded as interrupted.
+    Raises ChangedMatchesError rather than erase more than `limit` messages. After that or another of _FAILURES, the
+    erasure is recorded as interrupted.
     """
+    token, must_end = request.context.client, request.context.must_end
     record = erasure_records.record_begin(client, token, matches.by_topic or client.topics or (), len(matches))
     record = replace(record, warning=warning)
     erased = 0  # These include the other parts of a long entry.
@@ -586,11 +609,12 @@ def _erase(
     except (*_FAILURES, GeneratorExit):  # The generator is closed when the client of a stream leaves.
         log.warning("erasure by query was interrupted", id=record.id, erased=erased)
         with contextlib.suppress(ServiceError):  # then the record stays unfinished
-            erasure_records.record_end(client, record, is_complete=False)
+            erasure_records.record_interruption(client, record)
         raise
 
-    log.info("erasure by query is complete", id=record.id, erased=erased)
-    yield erasure_records.record_end(client, record, is_complete=True)
+    record = erasure_records.record_end(client, record, incomplete_answers.missing_nodes(request))
+    log.info(f"erasure by query is {record.state}", id=record.id, erased=erased)
+    yield record
 
 
 def _pages_with_retries(client: Client, query: search_params.Query) -> Generator[Page, None, None]:

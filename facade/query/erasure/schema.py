@@ -39,6 +39,10 @@ class ErasureOutcome(Struct, frozen=True):
     erased: Annotated[int, Meta(description="The number of messages that are erased, now or earlier")]
     unknown: Annotated[list[Id], Meta(description="The ids that no message in the topics of the request has")]
     warning: Annotated[str, Meta(description="What may stay: copies in the archive, or parts")] | UnsetType = UNSET
+    state: (
+        Annotated[Literal["unfinished"], Meta(description="Only if a missing host may have the unknown ids")]
+        | UnsetType
+    ) = UNSET
 
 
 class FieldMatches(Struct, frozen=True):
@@ -85,7 +89,7 @@ class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", renam
         Annotated[FurtherMatches, Meta(description="Those with a number of the query inside a longer one")] | UnsetType
     ) = UNSET
     found: Annotated[int, Meta(description="How many the query itself finds, if that differs")] | UnsetType = UNSET
-    warning: Annotated[str, Meta(description="Which long entries may keep some parts")] | UnsetType = UNSET
+    warning: Annotated[str, Meta(description="What may stay: parts, or a missing host's matches")] | UnsetType = UNSET
 
 
 class ErasureRecord(Struct, frozen=True, tag_field="kind", tag="erasure"):
@@ -95,13 +99,16 @@ class ErasureRecord(Struct, frozen=True, tag_field="kind", tag="erasure"):
     time: Time
     state: Annotated[
         Literal["unfinished", "complete", "interrupted"],
-        Meta(description="`unfinished`: it is running, or could not record its end"),
+        Meta(description="`unfinished`: it is running, could not record its end, or could not reach a missing host"),
     ]
     topics: Annotated[list[str], Meta(description="The topics of its matches; without any, those of its request")]
     messages: Annotated[int, Meta(description="The number of matches at its start")]
     erased: Annotated[int, Meta(description="The number confirmed as erased; missing if unknown")] | UnsetType = UNSET
     token: Annotated[str, Meta(description="The token or user; missing without one")] | UnsetType = UNSET
-    reason: Annotated[str, Meta(description="Why it was interrupted; only in a line of progress")] | UnsetType = UNSET
+    reason: (
+        Annotated[str, Meta(description="Which hosts were missing; in a line of progress, also why it was interrupted")]
+        | UnsetType
+    ) = UNSET
     message: Annotated[str, Meta(description="The id of the message, in an erasure by id")] | UnsetType = UNSET
     warning: Annotated[str, Meta(description="What may stay: copies in the archive, or parts")] | UnsetType = UNSET
 

@@ -14,7 +14,7 @@ from common.protocol.codec import Reply, Request
 from common.protocol.log_message import Vector
 from common.protocol.replication import InSyncSet, Lineage, RegistryRequest
 from common.protocol.requests_and_replies import LEASE_S, RENEWAL_S
-from nodes.storage.value_types import Range
+from nodes.storage.value_types import NO_ABSENCES, Absences, Range
 
 Token = Hashable  # identifies a waiting request at the runtime
 
@@ -108,13 +108,13 @@ class AnswerPeer(Struct, frozen=True):
 class Commit(Struct, frozen=True):
     """Store the ranges and the in-sync set, if any, in one flushed transaction; then call `Core.committed`.
 
-    A `lineage` must be stored before the set, together with the `missing_nodes`.
+    A `lineage` must be stored before the set, together with the `absences`.
     """
 
     ranges: tuple[Range, ...]
     in_sync: InSyncSet | None
     lineage: Lineage | None = None
-    missing_nodes: frozenset[str] = frozenset()
+    absences: Absences = NO_ABSENCES
 
 
 class LoadRecords(Struct, frozen=True):

@@ -37,7 +37,7 @@ from nodes.replication.core import left_behind_replicas
 from nodes.replication.core.effects import AppendOutcome, AskRegistries
 from nodes.replication.core.state import DiskProgress, Peer, Phase, Replica, Versions, merge
 from nodes.replication.core.write_path import Records
-from nodes.storage.value_types import covers
+from nodes.storage.value_types import Absences, covers
 
 FLAPPING_S = 60.0  # only failures within this time lengthen the hold-down
 # Founders yield to a better replica for this many times `assemble_s`, because one that starts at the end of their wait
@@ -81,6 +81,7 @@ class Membership:
         self._vector_at_admission: Versions = {}
         self._none_listed_s = replica.now_s  # since when no replica is listed that this one could join
         self._may_found_s: float | None = None  # since when this replica could found the next set
+        self._has_had_peers = False  # since this process started, it has been in a set with another replica
         self._awaited: Versions = {}  # an earlier vector of the source, which this replica is catching up with
         self._missing = 0  # how many of those records it lacks
         self._progress_s = replica.now_s  # when that number last changed
@@ -170,26 +171,44 @@ class Membership:
 
         A replica that becomes listed gets a new lineage: a founder notes who is absent, and a joiner takes over the
         members' note, because it has copied their log. Any other replica keeps its own. The same holds for its
-        `missing_nodes`.
+        `absences`.
         """
         replica, listed = self.replica, {member.identity for member in in_sync.listed}
+        listed_peers = [peer for peer in replica.members if peer.identity in listed]
         lineage = replica.inherited
         if replica.phase is Phase.JOINING and replica.identity in listed:
             if replica.member() is None:  # It is a founder. A joiner would already be an unlisted member.
                 lineage = self._founding_lineage()
-                replica.missing_nodes = self._missing_at_founding()
+                replica.absences = self._absences_at_founding()
             else:
                 lineage = left_behind_replicas.of_joiner(self._lineages(replica.members))
-                replica.missing_nodes = _missing_at([peer for peer in replica.members if peer.identity in listed])
+                replica.absences = self._absences_of_joiner(listed_peers)
         # A replica is listed only after the others have copied its records, so no listed one is missing any more.
         listed_addresses = {identity.address for identity in listed}
         replica.inherited = left_behind_replicas.reunited(lineage, listed_addresses)
-        replica.missing_nodes -= listed_addresses
+        if other_addresses := sorted(listed_addresses - {replica.own}):
+            self._has_had_peers = True
+            replica.absences = _after_meeting(replica.absences, [*map(replica.peer, other_addresses)])
+        replica.absences = replica.absences._replace(missing=replica.absences.missing - listed_addresses)
+
+    def _absences_of_joiner(self, members: Sequence[Peer]) -> Absences:
+        """Return the absences of this replica once it has copied the log of the listed `members`."""
+        replica = self.replica
+        missing, unmet = _missing_at(members), _unmet_at(members)
+        if replica.own in unmet:  # They began on empty disks, so they cannot have what this replica lacks.
+            return Absences(missing | replica.absences.missing)
+        return Absences(missing, unmet)
 
     @property
     def missing_nodes(self) -> tuple[str, ...]:
         """The replicas whose acknowledged records this log may lack, without those of hosts that were removed."""
-        return tuple(address for address in self.configured if address in self.replica.missing_nodes)
+        return self.replica.absences.among(self.configured)
+
+    @property
+    def is_isolated(self) -> bool:
+        """True if this replica has restarted without some that are still missing, and has met no other since."""
+        absences = self.replica.absences
+        return absences.is_isolated and not absences.missing.isdisjoint(self.configured)
 
     def adopted(self, in_sync: InSyncSet) -> None:
         """Switch to an in-sync set that has just been stored on disk, and tell the members and registries.
@@ -306,9 +325,11 @@ class Membership:
         self.replica.add_missing_origins(peer)
 
         # A missing replica names its last set here. Its members may have gone on without it, so they are missing too.
-        if request.node in self.replica.missing_nodes and not request.in_sync.find(peer.identity):
+        absences = self.replica.absences
+        if absences.among([request.node]) and not request.in_sync.find(peer.identity):
             passed_over = {address for address, _ in self.replica.inherited.passed_over}
-            self.replica.missing_nodes |= _addresses(request.in_sync) & passed_over
+            missing = absences.missing | (_addresses(request.in_sync) & passed_over)
+            self.replica.absences = absences._replace(missing=missing)
         return self.replica.report(peer)
 
     def receive_heartbeat(self, request: Heartbeat) -> ReplicaState:
@@ -786,17 +807,29 @@ class Membership:
         absent = [address for address in self._expected_replicas() if replica.peer(address) not in merged]
         return left_behind_replicas.of_founders(self._lineages(merged), absent, replica.lineage().records)
 
-    def _missing_at_founding(self) -> frozenset[str]:
+    def _absences_at_founding(self) -> Absences:
         """Return the replicas that may have acknowledged records which a set founded now would lack.
 
         Those are the ones for which the founders have waited in vain, now or at an earlier founding. The lineage has
         more: it also passes over a replica that was fenced before the outage.
         """
+        replica = self.replica
         merged = self._merged_peers()
-        missing = self.replica.missing_nodes | _missing_at(merged)
-        if self._knows_any_set(merged):  # A new cluster has no records to lack.
-            missing |= self._replicas_to_wait_for(merged)
-        return missing - {peer.address for peer in merged}
+        missing = replica.absences.missing | _missing_at(merged)
+        unmet = replica.absences.unmet | _unmet_at(merged)
+        is_isolated = replica.absences.is_isolated
+        if self._knows_any_set(merged):
+            awaited = self._replicas_to_wait_for(merged)
+            missing |= awaited
+            # A replica that has outlived its peers has not restarted, even if it has to found a set again.
+            is_isolated |= bool(awaited) and not self._has_had_peers
+        elif replica.own in self.configured:
+            # Either the cluster is new, or this disk is. Only a peer can tell which.
+            unmet = frozenset(self.configured) - {replica.own}
+        if replica.own in unmet:  # Another founder has been waiting to meet this one.
+            unmet = frozenset()
+        absences = Absences(missing, unmet, is_isolated)
+        return _after_meeting(absences, merged) if merged else absences
 
     def _merged_peers(self) -> list[Peer]:
         """Return the reachable peers whose records have all arrived here."""
@@ -966,6 +999,21 @@ class Membership:
 def _missing_at(peers: Sequence[Peer]) -> frozenset[str]:
     """Return the replicas that any of these peers has reported as missing."""
     return frozenset(address for peer in peers if peer.state for address in peer.state.missing_nodes or ())
+
+
+def _unmet_at(peers: Sequence[Peer]) -> frozenset[str]:
+    """Return the replicas that any of these peers has reported as unmet."""
+    return frozenset(address for peer in peers if peer.state for address in peer.state.unmet_nodes or ())
+
+
+def _after_meeting(absences: Absences, peers: Sequence[Peer]) -> Absences:
+    """Return the absences that remain when the records of some peers have arrived, which also ends any isolation."""
+    missing, unmet = absences.missing, absences.unmet
+    if first_met := [peer for peer in peers if peer.address in unmet]:
+        # They have brought the older log, if there is one. From now on, this log lacks only what that one does.
+        missing |= _missing_at(first_met)
+        unmet = frozenset()
+    return Absences(missing - {peer.address for peer in peers}, unmet)
 
 
 def _addresses(in_sync: InSyncSet) -> set[str]:

@@ -18,7 +18,7 @@ from common.protocol.cluster_identity import Certainty
 from common.protocol.log_message import Message
 from common.protocol.replication import InSyncSet, Lineage, Record
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.value_types import RECORD_COLUMNS, checksum_of
+from nodes.storage.value_types import RECORD_COLUMNS, Absences, checksum_of
 
 ARCHIVED_ARRIVAL = "archived_arrival"  # in `meta`: the highest arrival number of a message that moved to the archive
 RECENT_AFTER = "recent_after"  # in `meta`: a retry can repeat only messages with a higher arrival number
@@ -85,15 +85,24 @@ def lineage(connection: sqlite3.Connection) -> Lineage:
     return _LINEAGE.decode(meta(connection).get("lineage", "[]"))
 
 
-def missing_nodes(connection: sqlite3.Connection) -> frozenset[str]:
-    """Read the addresses of the nodes whose acknowledged records this log may lack."""
-    return frozenset(meta(connection).get("missing_nodes", "").split())
-
-
-def set_lineage(connection: sqlite3.Connection, lineage: Lineage, missing_nodes: frozenset[str]) -> None:
-    set_meta(
-        connection, {"missing_nodes": " ".join(sorted(missing_nodes)), "lineage": msgspec.json.encode(lineage).decode()}
+def absences(connection: sqlite3.Connection) -> Absences:
+    """Read whose acknowledged records this log may lack."""
+    values = meta(connection)
+    return Absences(
+        missing=frozenset(values.get("missing_nodes", "").split()),
+        unmet=frozenset(values.get("unmet_nodes", "").split()),
+        is_isolated=values.get("isolated") == "1",
     )
+
+
+def set_lineage(connection: sqlite3.Connection, lineage: Lineage, absences: Absences) -> None:
+    values = {
+        "lineage": msgspec.json.encode(lineage).decode(),
+        "missing_nodes": " ".join(sorted(absences.missing)),
+        "unmet_nodes": " ".join(sorted(absences.unmet)),
+        "isolated": "1" if absences.is_isolated else "0",
+    }
+    set_meta(connection, values)
 
 
 def cluster_id(values: Mapping[str, str]) -> ClusterId:

@@ -15,7 +15,7 @@ from common.errors import FatalError
 from nodes.storage.db import checksums, packed_erasure_records, schema
 from nodes.storage.db.connections import in_transaction
 from nodes.storage.db.locking_and_opening import Files
-from nodes.storage.db.metadata_tables import HOLDER, in_sync_set, lineage, missing_nodes, new_incarnation, set_meta
+from nodes.storage.db.metadata_tables import HOLDER, absences, in_sync_set, lineage, new_incarnation, set_meta
 from nodes.storage.db.repair_advice import repair_advice
 from nodes.storage.db.schema import FORMAT_1, FORMATS
 from nodes.storage.db.writer_cache import WriterCache, read_cache
@@ -71,7 +71,7 @@ def open_tables(
     packed_erasure_records.check_count(connection)
     cache = read_cache(connection, segments.erasures)
     vector = {origin: version.upto for origin, version in cache.versions.items() if version.upto}
-    opened = Opened(incarnation, vector, in_sync_set(connection), lineage(connection), missing_nodes(connection))
+    opened = Opened(incarnation, vector, in_sync_set(connection), lineage(connection), absences(connection))
     return name, segments, cache, opened
 
 

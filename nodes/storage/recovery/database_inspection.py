@@ -34,7 +34,7 @@ from nodes.storage.log import message_totals
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.maintenance.damage import sqlite_integrity_check
 from nodes.storage.segments import catalog
-from nodes.storage.value_types import covers
+from nodes.storage.value_types import Absences, covers
 
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
 PARTIAL = "partial.sqlite"  # the database of a partial backup beside an earlier backup, whose segments it shares
@@ -51,6 +51,7 @@ class BackupLabel(msgspec.Struct, frozen=True):
         is_partial: it lists files that it could not save.
         data_folder: the folder of its journal, as a file URL, because a path need not be valid UTF-8.
         copy_id: the newest of that folder's `Home.copy_ids`; "" if its files were never copied.
+        missing_nodes: the nodes without which its log may have been incomplete.
     """
 
     time_ms: int = 0
@@ -59,6 +60,7 @@ class BackupLabel(msgspec.Struct, frozen=True):
     is_partial: bool = False
     data_folder: str = ""
     copy_id: str = ""
+    missing_nodes: tuple[str, ...] = ()
 
 
 class Gap(NamedTuple):
@@ -98,10 +100,10 @@ def manifest_of(database: Path) -> Manifest:
         return read_manifest(connection)
 
 
-def missing_nodes_of(database: Path) -> frozenset[str]:
-    """Return the addresses of the nodes whose acknowledged records a journal may lack."""
+def absences_of(database: Path) -> Absences:
+    """Return whose acknowledged records a journal may lack."""
     with connected(database) as connection:
-        return metadata_tables.missing_nodes(connection)
+        return metadata_tables.absences(connection)
 
 
 def meta_of(database: Path) -> dict[str, str]:

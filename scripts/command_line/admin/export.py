@@ -10,7 +10,6 @@ Messages keep their ids, so an import can safely be repeated. With `--iceberg`, 
 
 import itertools
 import json
-import math
 import os
 import re
 import shlex
@@ -26,7 +25,6 @@ import msgspec
 
 from common import config, ids
 from common.client.log_client import RetryPolicy
-from common.client.read_your_writes import why_incomplete
 from common.cluster.cluster_id_gate import BlockingGate
 from common.cluster.host_roster import RosterFile
 from common.cluster.process_cluster_id import IdFollower
@@ -36,6 +34,7 @@ from common.extras import install_hint
 from common.file_helpers import arriving_lines
 from common.flow_control.batches import batched
 from common.formats import lossless_values
+from common.incomplete_log import why_incomplete
 from common.protocol.log_message import (
     Message,
     MessageId,
@@ -54,6 +53,7 @@ from facade.greenlet_scheduler import Scheduler
 from facade.ingest.local import fields_to_store, import_masker
 from facade.status.status_collection import StatusCollector
 from scripts.client.durations import typed_ms
+from scripts.command_line.commands.http_client_setup import incomplete_answers
 from scripts.shared import progress_bars
 
 POLICY = RetryPolicy(attempt_timeout_s=5.0, deadline_s=60.0)  # Generous, because a node may still be starting.
@@ -95,7 +95,7 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
         with connected(settings, path.parent) as client:
             _check_topics(client, settings, topics)
             export_table(client.within(topics or None))
-            _fail_if_incomplete(client, "the table has what this host knows")
+            _fail_if_incomplete("the table has what this host knows")
         return
 
     # The remaining options apply only to a table.
@@ -121,14 +121,14 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
             f"exported {count} messages, but not those of damaged segments: "
             f"stop the host, and run `threefold repair --data {data}`"
         )
-    _fail_if_incomplete(client, f"exported {count} messages")
+    _fail_if_incomplete(f"exported {count} messages")
     click.echo(f"exported {count} messages", err=True)
 
 
-def _fail_if_incomplete(client: Client, outcome: str) -> None:
-    """Raise FatalError if any of the client's reads may have lacked the messages of a missing host."""
-    if missing_nodes := client.session.missing_within(math.inf):
-        raise FatalError(f"{outcome}, but {why_incomplete(missing_nodes)}")
+def _fail_if_incomplete(outcome: str) -> None:
+    """Raise FatalError if any of the command's reads may have lacked the messages of a missing host."""
+    if incomplete_answers(click.get_current_context()).reasons:
+        raise FatalError(f"{outcome}, but the log may be incomplete")
 
 
 @click.command()
@@ -235,7 +235,8 @@ def _lowest_retained_ids(client: Client, settings: config.Config) -> dict[str, s
 def connected(settings: config.Config, folder: Path) -> Iterator[Client]:
     """Yield a client that talks to the cluster's nodes directly with the operator's key, and close it afterwards.
 
-    `folder` contains the config.toml. The paths in `settings` are relative to it.
+    `folder` contains the config.toml. The paths in `settings` are relative to it. Like the HTTP client, this one makes
+    the running command warn if the log may be incomplete.
     """
     scheduler = Scheduler()
     pools = PooledTransport(process_setup.keyring_of(settings, folder, curve_keyring.OPERATOR), scheduler.loop)
@@ -247,7 +248,11 @@ def connected(settings: config.Config, folder: Path) -> Iterator[Client]:
             WaitingTransport(pools, scheduler.wait),
             scheduler.all,
         )
-        yield Client(scheduler, transport, settings.registry.addresses, POLICY)
+        client = Client(scheduler, transport, settings.registry.addresses, POLICY)
+        if context := click.get_current_context(silent=True):
+            answers = incomplete_answers(context)
+            client.session.on_missing = lambda nodes: answers.note(why_incomplete(nodes))
+        yield client
     finally:
         pools.close()
         scheduler.close()

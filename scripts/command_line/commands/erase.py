@@ -281,6 +281,9 @@ def _print_erasures(records: list[dict[str, Any]], columns: tuple[str, ...], for
         values = record | {"topics": ",".join(record["topics"]) or "-"}
         rows.append([str(values.get(column, "-")) for column in columns])
     output.rows(columns, rows)
+    for record in records:
+        if "reason" in record:
+            notify("note", f"{record['time']}: {record['reason']}")
 
 
 def _count_text(count: int) -> str:

@@ -75,14 +75,19 @@ def new_client(
         parse_float=number,
         on_truncated=lambda: click.echo(f"warning: {TRUNCATED}", err=True),
     )
-    client.on_incomplete(context.meta.setdefault(INCOMPLETE, IncompleteAnswers()).note)
+    client.on_incomplete(incomplete_answers(context).note)
     return client
+
+
+def incomplete_answers(context: click.Context) -> IncompleteAnswers:
+    """Return the object to which all clients of the running command report that an answer may be incomplete."""
+    answers: IncompleteAnswers = context.meta.setdefault(INCOMPLETE, IncompleteAnswers())
+    return answers
 
 
 def exit_if_incomplete(context: click.Context) -> None:
     """End a command that has otherwise succeeded with the exit code DEGRADED, if an answer may be incomplete."""
-    answers = context.meta.get(INCOMPLETE)
-    if answers and answers.reasons:
+    if incomplete_answers(context).reasons:
         context.exit(DEGRADED)
 
 

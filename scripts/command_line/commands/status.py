@@ -10,6 +10,7 @@ from typing import Any
 import click
 from rich.live import Live
 
+from common.runtime.process_setup import printable
 from scripts.client import Client, Error
 from scripts.client.incomplete_answers import DEGRADED
 from scripts.command_line.commands.shared_options import Duration, Terminal, form_option
@@ -74,6 +75,8 @@ def top(terminal: Terminal, seconds: float | None) -> None:
             after_s = time.monotonic()
             top_output.top(before, after, after_s - before_s, terminal.form, update)
             before, before_s = after, after_s
+    if not output.is_healthy(before):  # A table in a pipe has no title that says why.
+        click.echo(printable(output.safety(before), sys.stderr), err=True)
     sys.exit(0 if output.is_healthy(before) else DEGRADED)
 
 

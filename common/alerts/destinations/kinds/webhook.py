@@ -16,6 +16,7 @@ from common.alerts.destinations.notification_content import Contents, Envelope, 
 from common.alerts.destinations.service_interface import DeliveryLimits, OwnKeys, Service
 from common.alerts.destinations.web_ui_links import row_link, row_query, search_link
 from common.alerts.notifications import LINES, TEMPLATE
+from common.incomplete_log import why_incomplete
 from common.protocol.log_message import Message
 from common.query.records.original_number_spellings import as_sent
 from common.topics import shown_name
@@ -53,7 +54,9 @@ def post(envelope: Envelope) -> Post:
         "link": search_link(envelope.page_url, content),
     }
 
-    # The remaining keys appear only for errors, summaries, new kinds or digests.
+    # The remaining keys appear only for an incomplete log, errors, summaries, new kinds or digests.
+    if content.notification.missing_nodes:
+        body["may_be_incomplete"] = why_incomplete(content.notification.missing_nodes)
     if link := error_link(envelope.page_url, envelope.contents):
         body["error_link"] = link
     if len(envelope.contents) > 1:

@@ -97,13 +97,29 @@ class _Objects:
 
 
 def save(
-    journal: Path, folder: Path, archive_url: str = "", *, full: bool = False, memory: MemoryShares = ROOMY
+    journal: Path,
+    folder: Path,
+    archive_url: str = "",
+    *,
+    full: bool = False,
+    memory: MemoryShares = ROOMY,
+    missing_nodes: tuple[str, ...] = (),
 ) -> Saved:
-    """Create or update the backup in a folder. A `full` one also has the archived messages."""
+    """Create or update the backup in a folder. A `full` one also has the archived messages.
+
+    `missing_nodes` are those without which the log may be incomplete. The backup keeps them in its label.
+    """
     # The label says when and from which data folder the backup was made.
     data_folder = journal.resolve().parent
     copy_id = next(reversed(copy_detection.copy_ids_of(data_folder)), "")
-    label = BackupLabel(ids.now_ms(), archive_url, is_full=full, data_folder=data_folder.as_uri(), copy_id=copy_id)
+    label = BackupLabel(
+        ids.now_ms(),
+        archive_url,
+        is_full=full,
+        data_folder=data_folder.as_uri(),
+        copy_id=copy_id,
+        missing_nodes=missing_nodes,
+    )
     segments = segments_of(folder / database_inspection.DATABASE)
     objects = _Objects(archive_url, segments) if archive_url else None
 

@@ -1,19 +1,27 @@
 """The bounds on the size and the time of the results of `threefold mcp`."""
 
 import asyncio
-import io
 import json
 
 import pytest
-import urllib3
 
 from common.formats.lossless_values import number
 from scripts.client import Client, Error
 from scripts.client.connection import Connection
 from scripts.mcp_server import tools
 from scripts.mcp_server.size_limited_results import RESULT_BYTES, ToolResult
+from tests.support.incomplete_log import MISSING, IncompleteSystem
+from tests.support.servers import serving_http
 
 ID = "01a20c21-40b9-743e-8cff-65c316df4a96"
+
+
+@pytest.fixture
+def stale():
+    """A system whose log may be incomplete, and a client of it."""
+    system = IncompleteSystem()
+    with serving_http(system.http().app, scheduler=system.scheduler) as server:
+        yield system, Client(f"http://{server.address}", retry_s=0)
 
 
 def render(items, link="http://logs/", **details):
@@ -69,17 +77,29 @@ def test_an_error_that_quotes_the_log_is_escaped_and_declared_untrusted(monkeypa
 
 
 @pytest.mark.slow
-def test_a_result_says_that_the_log_may_be_incomplete(monkeypatch):
-    from scripts.mcp_server.server import LogServer  # noqa: PLC0415 (it takes a second)
+def test_every_tool_says_that_the_log_may_be_incomplete_also_when_it_fails(stale):
+    from mcp.server.mcpserver.exceptions import ToolError  # noqa: PLC0415 (it takes a second)
 
-    def respond(*_arguments, **_options):
-        body = b'{"messages": [], "next": null}'
-        return urllib3.HTTPResponse(io.BytesIO(body), {"X-Incomplete": "a host is missing"}, 200)
+    from scripts.mcp_server.server import LogServer  # noqa: PLC0415
 
-    monkeypatch.setattr(urllib3.PoolManager, "request", respond)
-    result = asyncio.run(LogServer(Client()).call_tool("search", {"query": "payment"}))
+    system, client = stale
+    known_id = client.send("payment failed", level="error")
+    server = LogServer(client)
+    arguments = {
+        "context": {"id": known_id},
+        "table": {"query": "| stats count()"},
+        "compare": {"query": "payment"},
+        "error": {"at": known_id},
+    }
 
-    assert "a host is missing" in result.content[-1].text
+    for tool in asyncio.run(server.list_tools()):
+        result = asyncio.run(server.call_tool(tool.name, arguments.get(tool.name, {})))
+        assert MISSING in result.content[-1].text, tool.name
+    with pytest.raises(ToolError, match=f"(?s)there is no message.*may be incomplete.*{MISSING}"):
+        asyncio.run(server.call_tool("context", {"id": ID}))
+
+    system.recover()
+    assert 1 == len(asyncio.run(server.call_tool("search", {})).content)
 
 
 def test_a_number_keeps_its_digits():

@@ -17,6 +17,7 @@ from common.config import data_folder_lookup
 from common.data_folder import last_backup_record, set_aside_old_data
 from common.errors import FatalError
 from common.protocol.cluster_identity import Certainty
+from common.protocol.replication import Lineage
 from nodes.storage import recovery
 from nodes.storage.archive import local_segment_copies
 from nodes.storage.db.connections import exclusive
@@ -24,6 +25,7 @@ from nodes.storage.db.disk_reserve import Reserve, reserve_of
 from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.recovery import copying_journal_files, preserving_erasures
 from nodes.storage.recovery.backups import incremental_file_updates
+from nodes.storage.value_types import Absences
 from scripts.launcher import lock_and_config_files
 from scripts.launcher.local_cluster import Cluster
 from scripts.serve.data_folder_choice import choose_folder
@@ -507,3 +509,25 @@ def test_a_backup_is_updated_after_the_repair_of_a_version_vector_unless_it_has_
     assert "rebuilt from 1 segment\n" in host.run("repair", "--yes")
     assert ENTRIES[:20] == host.read()
     host.run("backup", host.backup, code=int(backup_has_more))
+
+
+@pytest.mark.parametrize("absence", ["missing", "unmet"])
+def test_a_backup_remembers_that_its_log_may_have_been_incomplete(host, absence):
+    peer = "127.0.0.1:5003"  # in the default configuration
+
+    def continue_without(*nodes):
+        host.work(lambda journal: journal.store_lineage(Lineage(), Absences(**{absence: frozenset(nodes)})))
+
+    continue_without(peer)
+    assert peer in host.run("backup", host.backup, code=1)
+    assert f"may be incomplete: it was made while the log ran without {peer}" in host.run(
+        "backup", "--verify", host.backup, code=1
+    )
+    restored = host.run("restore", host.backup, "--replace", code=3)
+    assert "restored 10 messages" in restored
+    assert peer in restored
+
+    continue_without("10.0.0.9:5002")  # a host that has been removed
+    host.run("backup", host.backup)
+    host.run("backup", "--verify", host.backup)
+    assert "incomplete" not in host.run("restore", host.backup, "--replace")
