@@ -69,7 +69,7 @@ def erase_ids(
                 f"{message_id!r} is not an id; give a list such as ['01a21be3-a40a-7413-b950-8fccfa8ab842']"
             )
     unknown: list[str] = []
-    remarks = {}
+    remarks: dict[str, str] = {}
     for start in range(0, len(wanted), IDS_AT_ONCE):
         batch = wanted[start : start + IDS_AT_ONCE]
         response, _ = connection.answer("POST", path, json.dumps({"ids": batch}).encode(), _HEADERS, timeout_s=COUNT_S)

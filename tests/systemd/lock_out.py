@@ -52,7 +52,8 @@ class Theft(Story):
         ready = f"curl --silent --fail --cacert {SERVER_CA} https://{stolen.port.address}:5443/readyz"
         wait_for(lambda: stolen.run(f"{ready} > /dev/null && echo ready", code=None), "the old machine to serve")
         assert 2 == len(self._status(host)["logging_nodes"])
-        assert not stolen.run(f"FACADE_TOKEN=$(cat {ADMIN_FILE}) threefold read numbered --all 2> /dev/null")
+        read = f"FACADE_TOKEN=$(cat {ADMIN_FILE}) threefold read numbered --all 2> /dev/null"
+        assert not stolen.run(read, code=3)  # Its empty log may be incomplete.
 
         # It serves with a certificate from the old CA. 60 is curl's exit code for a certificate that is not trusted.
         for machine in (*self.hosts, self.sender):

@@ -75,7 +75,7 @@ def top(terminal: Terminal, seconds: float | None) -> None:
             after_s = time.monotonic()
             top_output.top(before, after, after_s - before_s, terminal.form, update)
             before, before_s = after, after_s
-    if not output.is_healthy(before):  # A table in a pipe has no title that says why.
+    if terminal.form == "table" and not output.is_healthy(before):  # A table in a pipe has no title that says why.
         click.echo(printable(output.safety(before), sys.stderr), err=True)
     sys.exit(0 if output.is_healthy(before) else DEGRADED)
 

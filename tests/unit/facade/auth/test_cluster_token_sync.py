@@ -8,7 +8,7 @@ import pytest
 from common import ids
 from common.client import token_cache_file
 from common.protocol.read_position import BEGINNING
-from common.protocol.requests_and_replies import Code, ReadSince, failure
+from common.protocol.requests_and_replies import Arrived, Code, ReadSince, failure
 from common.protocol.token_files import FileTokens, ReadTokenFile
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from facade.api import tokens as token_routes
@@ -343,7 +343,8 @@ def test_a_revocation_outlasts_a_restore_while_the_copy_is_unreadable(system, tm
     server = Server(system, tmp_path)
     server.revoke("leaked")
 
-    monkeypatch.setattr(server.cluster, "_read", lambda: (BEGINNING, {}))  # The restored log has no entries.
+    restored = Arrived(entries=(), positions=(), next=BEGINNING, more=False, node="")  # That log has no entries.
+    monkeypatch.setattr(server.cluster, "_read", lambda: (restored, {}))
     server.cluster.refresh()
 
     assert [401, 200] == server.statuses("leaked", "root")

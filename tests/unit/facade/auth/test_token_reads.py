@@ -54,7 +54,7 @@ class TokenLog:
         end = start + len(page)
         more = end < len(self.entries)
         self.on_read()
-        return SimpleNamespace(entries=page, next=f"p1.{end:08}", more=more)
+        return SimpleNamespace(entries=page, next=f"p1.{end:08}", more=more, is_isolated=False)
 
     def states(self, **_options):
         return [("node:5002", self.state)]

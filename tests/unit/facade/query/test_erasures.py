@@ -660,12 +660,8 @@ def test_an_erasure_by_id_succeeds_although_it_cannot_be_recorded(log, monkeypat
 
 
 def test_an_interruption_is_reported_although_it_cannot_be_recorded(log, monkeypatch):
-    def unrecorded(*arguments, is_complete):
-        assert not is_complete
-        unavailable(*arguments)
-
     before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
-    monkeypatch.setattr(erasures.erasure_records, "record_end", unrecorded)
+    monkeypatch.setattr(erasures.erasure_records, "record_interruption", unavailable)
     response = log.post(confirm=True, at_most=7)
     assert response.status_code == 409
     assert "repeat it" not in response.json["detail"]
