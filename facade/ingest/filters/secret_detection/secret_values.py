@@ -78,7 +78,9 @@ _WORD = lazy_regex(r"[A-Za-z\d]++")
 _LETTER_BESIDE_DIGIT = lazy_regex(r"[A-Za-z](?=\d)|\d(?=[A-Za-z])")
 _CAPITAL_IN_WORD = lazy_regex(r"[a-z][A-Z]|[A-Z][A-Z](?=[a-z])")
 # A word of the language, as in `oauth2-proxy`, unlike the hexadecimal `cafe` in a UUID.
-_HAS_PLAIN_WORD = lazy_regex(r"(?<![A-Za-z\d])(?![a-f\d]++\b)[a-z]{3,}+\d*+(?![A-Za-z])")
+_WORD_IN_NAME = lazy_regex(r"(?<![A-Za-z\d])(?![a-f\d]++\b)[a-z]{3,}+\d*+(?![A-Za-z])")
+# A part of a name that is neither a word with a number, nor an abbreviation such as `k8s`.
+_SCRAMBLED_PART = lazy_regex(r"(?<![a-z\d])(?=[a-z\d]{4})[a-z]*+\d++[a-z]")
 # The hashes that Kubernetes appends to a name have up to ten characters, as in `grafana-admin-5f7b8c9d4k`.
 _PART_OF_NAME = rf"(?:[a-z]{{1,{LONGEST_WORD}}}+\d{{0,4}}+|[a-z\d]{{1,10}}+)"
 _RESOURCE_NAME = lazy_regex(rf"(?>(?:{_PART_OF_NAME}[-./]++)+){_PART_OF_NAME}\Z")
@@ -144,9 +146,9 @@ def looks_random(value: str) -> bool:
         return False
     if is_placeholder(value):
         return False
-    has_plain_word = value == value.lower() and bool(_HAS_PLAIN_WORD.search(value))
+    is_made_of_words = _is_made_of_words(value)
     if any(map(_is_random_word, _WORD.findall(value))):
-        return not (has_plain_word and _RESOURCE_NAME.match(value))
+        return not (is_made_of_words and _RESOURCE_NAME.match(value))
 
     # No single word is random. Letters beside digits still count if the value cannot be a name, as in `ada:hunter2`, or
     # if they alternate, as in `s3cr3t-v4lue`.
@@ -154,7 +156,7 @@ def looks_random(value: str) -> bool:
         return False
     if _SYMBOL.search(value) or _USER_AND_PASSWORD.match(value):
         return True
-    return not has_plain_word and _changes_often(value, at_least=2)
+    return not is_made_of_words and _changes_often(value, at_least=2)
 
 
 def looks_generated(value: str) -> bool:
@@ -178,6 +180,14 @@ def looks_like_password(value: str) -> bool:
 def could_be_password(value: str) -> bool:
     """True for anything but a plain word, a placeholder, a `name=value` pair, a path or an address."""
     return not (value.isalpha() or is_placeholder(value) or _NOT_A_PASSWORD.match(value))
+
+
+def _is_made_of_words(value: str) -> bool:
+    """True for a lowercase name such as `default-token-x7k2p`, which has at most one scrambled part beside its words.
+
+    A token in short groups, such as `6hddg-knocr-5t5bu-562c1`, has more of them, and may have a word by chance.
+    """
+    return value == value.lower() and bool(_WORD_IN_NAME.search(value)) and len(_SCRAMBLED_PART.findall(value)) <= 1
 
 
 def _changes_often(value: str, *, at_least: int) -> bool:

@@ -206,6 +206,7 @@ NEAR_MISSES = [
     "password=«$uperSecret1» password=«$ecret_2024» password=$DB_PASS2 password=$dbPassword",
     "password=«%Summer2024%» password=%MY_PASS2%",
     "password=«Your_password123» password=your_password",
+    "token=«6hddg-knocr-5t5bu-562c1» token=default-token-x7k2p",
     "password=«12.05.1990» password=12.5.19",
     "Uid=sa;Pwd=«/x8Kq2mZp9»;Database=shop PWD=/Data01/x8Kq2mZp8",
     # Guesses
