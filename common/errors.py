@@ -39,7 +39,8 @@ ThreefoldError
 │   └── KeyConflictError        the idempotency key was used before with another message
 └── ServiceError                the request was not served, or its outcome is unknown
     ├── UnavailableError        no server carried out the request: nothing was done
-    │   └── NotUpgradedError    the nodes that answer run an earlier release, which does not understand the request
+    │   ├── NotUpgradedError    the nodes that answer run an earlier release, which does not understand the request
+    │   └── IsolatedHostError   the host has restarted alone, and cannot know who may read what
     ├── OverloadError           a concurrency limit was reached: nothing was done
     ├── RateError               the client is over its rate limit: nothing was done
     └── OutcomeUnknownError     the write may or may not be stored

@@ -24,7 +24,7 @@ class SecretKind(enum.Enum):
     PASSWORD = enum.auto()  # The name leaves no doubt, so even an ordinary word is masked.
     PASS = enum.auto()  # Like PASSWORD, but a short number is kept: it counts the tests that have passed.
     PWD = enum.auto()  # Like PASSWORD, but a path is kept: it is the working directory.
-    ABOUT_PASSWORD = enum.auto()  # A switch or a counter, such as `no_password`. Plain words and numbers are kept.
+    ABOUT_PASSWORD = enum.auto()  # A switch or a counter, as in `--no-password`. Plain words and numbers are kept.
     TOKEN = enum.auto()  # Programs also use the name for other things, so the value must look random.
     PIN = enum.auto()  # The value must be a few digits.
     AUTHORIZATION = enum.auto()  # The value is an Authorization header, whose scheme is kept.
