@@ -14,7 +14,7 @@ pipeline:
       path_key: file
       read_from_head: true # also the lines that a file had before the first start
       buffer_max_size: 1M # by default, a line of over 32 kB ends the reading of its file
-      truncate_long_lines: true # keeps the start of a longer line; needs version 4.2
+      truncate_long_lines: true # keeps the start of a longer line; remove this for a version before 4.2
       skip_long_lines: true
       db: /var/lib/fluent-bit/app.db # remembers how far each file was read
       storage.type: filesystem # lines that are read but not yet sent survive a restart

@@ -4,9 +4,11 @@ The shippers are imitated: each function applies the settings of an example as t
 """
 
 import json
+import math
 import re
 import time
 from datetime import UTC, datetime, timedelta
+from itertools import takewhile
 
 import pytest
 import yaml
@@ -120,11 +122,31 @@ def filebeat(lines):
 
 
 def fluentd(lines):
+    """By default, it discards continuation lines while no entry is open, as at the start or after a pause."""
     config = block(OTHERS, "## Untested shippers", "text")
     first_line = re.search(r"format_firstline /(.*)/", config)[1]
     shared = {"@timestamp": now()} if "include_timestamp true" in config else {}
-    entries = joined(lines, lambda line: not re.search(first_line, line + "\n"))
+
+    def continues(line):
+        return not re.search(first_line, line + "\n")
+
+    unmatched = list(takewhile(continues, lines))
+    entries = joined(lines[len(unmatched) :], continues)
+    if "emit_unmatched_lines true" in config:
+        entries = unmatched + entries
     return bulk(shared | {"message": entry} for entry in entries)
+
+
+def syslog_ng(lines):
+    """Return its first request. It cuts each line, and sends a batch once that has reached one of its limits."""
+    config = block(OTHERS, "## syslog-ng", "text")
+    limits = {name: int(value) for name, value in re.findall(r"([\w-]+)\((\d+)\)", config)}
+    body = ""
+    for line in lines[: limits["batch-lines"]]:
+        body += ndjson([{"MESSAGE": line[: limits["log-msg-size"]]}])
+        if len(body) >= limits.get("batch-bytes", math.inf):
+            break
+    return "/v1/ingest", body
 
 
 def stored_after(path, body):
@@ -143,6 +165,22 @@ def test_an_old_error_is_one_record_with_its_own_time(shipper):
 
     assert {message["msg"] for message in stored} == {"\n".join(ERROR), ORDINARY}
     assert [message["time"] for message in stored] == [WRITTEN, WRITTEN]
+
+
+@pytest.mark.parametrize("shipper", [vector, fluent_bit, otel_collector, alloy, filebeat, fluentd])
+def test_a_crash_without_a_line_before_it_is_not_lost(shipper):
+    traceback = ERROR[1:]
+
+    stored = stored_after(*shipper([*traceback, ORDINARY]))
+
+    assert {line for message in stored for line in message["msg"].splitlines()} == {*traceback, ORDINARY}
+
+
+def test_a_batch_of_syslog_ngs_longest_lines_is_stored():
+    """Otherwise it would retry that batch forever. Each quote takes two bytes in JSON."""
+    stored = stored_after(*syslog_ng([ORDINARY, *["the dump is " + '"a" ' * 300_000] * 30]))
+
+    assert any("the dump is" in message["msg"] for message in stored)
 
 
 @pytest.mark.parametrize("encode", [ndjson, json.dumps])
