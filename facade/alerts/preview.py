@@ -177,7 +177,10 @@ def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Re
 def _straddling_bursts(
     tables: _Tables, rule: Rule, groups: dict[Group, list[StepMatches]], from_ms: int
 ) -> tuple[defaultdict[Group, dict[int, int]], str]:
-    """Return the sizes of the bursts that no step's window shows, by group and step, and a warning if some may lack."""
+    """Return the sizes of the bursts that no step's window shows, by group and step.
+
+    Also return a warning if the preview's budget was used up before all steps were examined.
+    """
     totals_by_step = defaultdict[int, dict[Group, int]](dict)
     for group, steps in tables.paced(groups.items()):
         for step_ms, total in preview_firings.undecided_steps(rule, steps):

@@ -133,7 +133,8 @@ class ContainerLines:
         if set(map(type, values)) != {dict} or self._joiner.has_pieces:
             return 0
         names = set[str]().union(*values)
-        if names.isdisjoint(("log", "logtag")) and not ("source_type" in names and any(map(_is_from_vector, values))):
+        has_vector_lines = "source_type" in names and any(map(_is_from_vector, values))
+        if names.isdisjoint(("log", "logtag")) and not has_vector_lines:  # These are not lines to join.
             return len(values)
 
         # Give up unless every value has only `log` as its text, and no line format says how records begin.

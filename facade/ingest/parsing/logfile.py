@@ -558,7 +558,9 @@ def _is_dated_text(entry: LogEntry) -> bool:
 
 def _is_container_json(line: str) -> bool:
     """True if a line that starts like one of _CONTAINER_JSON_STARTS has the line of a container, or one from Vector."""
-    if line.startswith('{"file":'):
-        return bool(_VECTOR_FILE_SOURCE.search(line)) and " std" not in line[20:40]
     # `_take_plain_entries` tries a line with ` std` at this place only as CRI. The path for batches must agree.
-    return ('"log":"' in line or '"logtag":"' in line) and " std" not in line[20:40]
+    if " std" in line[20:40]:
+        return False
+    if line.startswith('{"file":'):
+        return bool(_VECTOR_FILE_SOURCE.search(line))
+    return '"log":"' in line or '"logtag":"' in line

@@ -441,7 +441,11 @@ class Windows(Condition):
             burst_state_machine.finish_burst(group, MatchRange(sizes[group.group], (), spans[0][0], spans[-1][1]))
 
     def _burst_spans(self, group: GroupState) -> list[Span]:
-        """Return the times that the windows of a group's ended bursts cover, joined so that no match counts twice."""
+        """Return the times that the windows of a group's ended bursts cover, joined so that no match counts twice.
+
+        A straddling burst begins before the window of its first step. If one was reported, its span is extended by a
+        step, so that the total includes the matches that made it fire.
+        """
         reported_starts_ms = group.from_ms, group.latest.from_ms if group.latest else 0
         spans = []
         for steps in group.unfinished:
