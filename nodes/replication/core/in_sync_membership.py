@@ -86,6 +86,15 @@ class Membership:
         self._missing = 0  # how many of those records it lacks
         self._progress_s = replica.now_s  # when that number last changed
 
+    def use_hosts(self, configured: Sequence[str], *, retired: set[str]) -> None:
+        """Replace the configured nodes, and those of removed hosts."""
+        # The removal of a host has given up its records, so a new host at its address must not count as missing.
+        reused = self.retired.intersection(configured)
+        absences = self.replica.absences
+        self.replica.absences = absences._replace(missing=absences.missing - reused, unmet=absences.unmet - reused)
+        self.configured = tuple(configured)
+        self.retired = retired
+
     def tick(self) -> None:
         """Do the periodic work: renew the lease, join the set or admit others to it, and send heartbeats."""
         replica = self.replica

@@ -16,6 +16,7 @@ from common.protocol.roster_exchange import HostEntry
 from nodes.replication.core.effects import AppendOutcome, Commit, LoadRecords, NewIncarnation, Send
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.replication.io_runtime import FORWARD_S, IDLE_S, Replicator, outcome_of_forwarding
+from nodes.storage.value_types import Absences
 from tests.support.nodes.core_steps import key_of
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, set_of, vector
 from tests.support.nodes.journals import packed_of
@@ -150,6 +151,29 @@ async def test_a_roster_replaces_the_configured_nodes_and_retires_those_of_remov
 
     assert ("b:5002",) == runtime.driven.core.membership.configured
     assert {"a:5002"} == runtime.driven.core.membership.retired
+
+
+@pytest.mark.parametrize(
+    "absences",
+    [Absences(missing=frozenset({"a:5002"}), is_isolated=True), Absences(unmet=frozenset({"a:5002"}))],
+    ids=["restarted alone", "founded alone"],
+)
+@in_virtual_time
+async def test_a_new_host_at_the_address_of_a_removed_one_is_not_missing(absences):
+    runtime = Runtime()
+    membership = runtime.driven.core.membership
+    membership.replica.absences = absences
+    roster = Roster("b:5000").merged(map(HostEntry, ("a:5000", "b:5000")))
+    runtime.replicator.use_roster(roster)
+    assert ("a:5002",) == membership.missing_nodes
+
+    roster = roster.without("a:5000")
+    runtime.replicator.use_roster(roster)
+    runtime.replicator.use_roster(roster.merged([HostEntry("a:5000", 1)]))
+
+    assert "a:5002" in membership.configured
+    assert () == membership.missing_nodes
+    assert not membership.is_isolated
 
 
 @in_virtual_time
