@@ -266,7 +266,9 @@ def retire(terminal: Terminal, name: str, group: dict[str, str | None]) -> None:
 @click.pass_obj
 def send_test(terminal: Terminal, name: str) -> None:
     """Send a test notification to each destination of a rule; fail unless all get it."""
-    deliveries = terminal.client().test_alert(name)
+    client = terminal.client()
+    client.on_incomplete(IncompleteAnswers().note)  # The exit code says only whether the notifications have arrived.
+    deliveries = client.test_alert(name)
     if terminal.form == "table":
         for delivery in deliveries:
             outcome = "delivered" if delivery["state"] == "delivered" else f"failed: {delivery['error']}"

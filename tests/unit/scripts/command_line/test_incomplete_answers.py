@@ -118,8 +118,9 @@ def test_each_command_that_asks_the_log_says_it_and_does_not_exit_with_0(run):
         ended = run(f"{name} {arguments}")
         printed = " ".join((ended.stdout + ended.stderr).split())
         assert f"may be incomplete: it has started without {MISSING}" in printed, name
-        # After another exit code, a script would take the rule for unsaved, or discard the only copy of the token.
-        assert (name in ("alerts add", "tokens add")) == (ended.returncode == 0), name
+        # After another exit code, `setup` or a script would take the rule for unsaved or its destination for broken, or
+        # discard the only copy of the token.
+        assert (name in ("alerts add", "alerts test", "tokens add")) == (ended.returncode == 0), name
 
 
 def test_an_erasure_fails_and_says_what_to_do_also_in_the_list(run):
