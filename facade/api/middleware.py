@@ -196,7 +196,8 @@ def _refusal_in_isolation(missing_nodes: Sequence[str]) -> IsolatedHostError:
     return IsolatedHostError(
         "this host",
         "it has restarted alone, so it may not know of revoked tokens and erased messages. Until it meets another "
-        f"host, only an admin token of its own token file may read, because {why_incomplete(missing_nodes)}",
+        "host, only an admin token of its own token file may read; `threefold tokens add rescue --scope admin` on this "
+        f"host makes one. Meanwhile, {why_incomplete(missing_nodes)}",
     )
 
 

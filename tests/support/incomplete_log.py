@@ -3,11 +3,16 @@
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from common.errors import IsolatedHostError
 from common.protocol.admin import Inspect
+from facade.problem_details import type_of
+from scripts.client import UnavailableError
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 
 MISSING = "10.0.0.9:5002"
+# What a client raises when a host that has restarted alone refuses its token.
+ISOLATED_HOST = UnavailableError("503: it has restarted alone", problem_type=type_of(IsolatedHostError("a host", "")))
 
 
 class IncompleteSystem(MemorySystem):

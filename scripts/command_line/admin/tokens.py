@@ -38,7 +38,7 @@ from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
 from scripts.client import Client, RefusedError, UnavailableError
 from scripts.client.connection import checked_url, redacted, split_urls
-from scripts.client.incomplete_answers import IncompleteAnswers
+from scripts.client.incomplete_answers import IncompleteAnswers, is_from_isolated_host
 from scripts.command_line.commands.query_command_base import notify
 from scripts.command_line.commands.shared_options import CONFIG_OPTION, Terminal, connection_options
 from scripts.command_line.commands.shared_options import NAME as PROGRAM
@@ -280,6 +280,10 @@ def _ask_cluster(
     try:
         response = request(_client())
     except UnavailableError as error:
+        if is_from_isolated_host(error):
+            if _has_given_urls(context):  # That host may run on another machine, and use another token file.
+                raise
+            return "the host has restarted alone, and admits only the admin tokens of its token file"
         if only_reads or _is_host_stopped(context, error):
             return "the cluster does not answer"
         raise FatalError(
@@ -307,7 +311,7 @@ def _select_running_host(context: click.Context, path: Path, data: Path | None) 
 
     Another cluster may listen at the address of a stopped host, and must not get the change.
     """
-    if context.find_root().params.get("urls"):  # from FACADE_URL, or from --url before the command's name
+    if _has_given_urls(context):
         return True
     if data:
         return data_folder_lookup.is_running(data_folder_selection.served_config(path, data).parent)
@@ -318,6 +322,11 @@ def _select_running_host(context: click.Context, path: Path, data: Path | None) 
         raise FatalError(f"several hosts run on this machine: add `--data FOLDER`, such as --data {running[0]}")
     context.meta[f"{PROGRAM}.data"] = running[0]
     return data_folder_selection.has_tokens_of(running[0], path)
+
+
+def _has_given_urls(context: click.Context) -> bool:
+    """True if FACADE_URL, or `--url` before the command's name, selects the server."""
+    return bool(context.find_root().params.get("urls"))
 
 
 def _client() -> Client:

@@ -21,6 +21,7 @@ from scripts.command_line.admin import tokens
 from scripts.command_line.commands.shared_options import Terminal
 from scripts.launcher.free_ports import write_config
 from scripts.shared import data_folder_selection
+from tests.support.incomplete_log import ISOLATED_HOST
 from tests.unit.scripts.fakes import run_scripted
 
 
@@ -222,3 +223,18 @@ def test_a_token_goes_into_the_file_only_if_the_host_is_stopped(monkeypatch, tmp
 
     assert bool(ended.exit_code) == is_starting
     assert names == expected
+
+
+@pytest.mark.parametrize(("url", "expected"), [("", ["old", "rescue"]), ("http://127.0.0.1:1", ["old"])])
+def test_a_host_that_has_restarted_alone_gets_a_token_in_its_file(monkeypatch, tmp_path, url, expected):
+    """Its refusal names this command. With FACADE_URL, the file on this machine may not be that host's."""
+    (config := tmp_path / "config.toml").write_text('[security]\ntokens = "tokens.toml"\n')
+    tokens.append(tmp_path / "tokens.toml", "old", [Scope.READ])
+    monkeypatch.setattr(Client, "add_token", Mock(side_effect=ISOLATED_HOST))
+
+    arguments = ["tokens", "add", "rescue", "--scope", "admin", "--config", str(config)]
+    ended = CliRunner().invoke(program.main, arguments, env={"FACADE_URL": url})
+
+    assert bool(url) == bool(ended.exit_code)
+    assert expected == [token.name for token in Tokens(tmp_path / "tokens.toml").current()]
+    assert "did not confirm" not in f"{ended.output} {ended.exception}"
