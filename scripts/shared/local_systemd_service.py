@@ -5,8 +5,8 @@ It knows the service's paths, talks to it with the admin token, and waits until 
 
 import os
 import re
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Any
 
@@ -14,6 +14,7 @@ from common import config
 from common.cluster import host_roster
 from scripts.client import Client, connection
 from scripts.client.errors import RefusedError, UnavailableError
+from scripts.client.incomplete_answers import IncompleteAnswers, is_from_isolated_host
 from scripts.machine.files_programs_systemd import SETTINGS, Machine, SetupError
 from scripts.machine.setup_plan import say
 from scripts.shared.certificate_pinning import pinned_context
@@ -51,6 +52,12 @@ class LocalHost:
         self.flags = dict(re.findall(r"""--(data|secrets|config|host|port)[ =]+["']?([^\s"']+)""", command or ""))
         self.data: str = self.flags.get("data", DATA)
         self.served = f"{self.data}/serve.toml"
+        self._incomplete = IncompleteAnswers()
+
+    @property
+    def may_be_incomplete(self) -> bool:
+        """True once the host has told one of these clients that its log may be incomplete."""
+        return bool(self._incomplete.reasons)
 
     def roster(self) -> host_roster.Roster | None:
         """The hosts of its cluster; None before its first start."""
@@ -69,13 +76,15 @@ class LocalHost:
         """Return a client for this host, by default with the admin token."""
         settings = self.load(self.served)
         trusted = pinned_context(settings, self._machine.path(self.data))
-        return Client(
+        client = Client(
             settings.facade.local_url, token or self.token(), ca_file=trusted, retry_s=1, proxy_loopback=False
         )
+        client.on_incomplete(self._incomplete.note)
+        return client
 
     def answers(self) -> bool:
         """True if this host serves a request with the admin token. Raises RefusedError if it refuses that."""
-        with suppress(UnavailableError), self.client() as client:
+        with _unless_unavailable(), self.client() as client:
             return bool(client.position())
         return False
 
@@ -160,7 +169,7 @@ class LocalHost:
         """Poll `is_done` once a second while checking that the systemd `unit` still runs.
 
         `failure` describes the state until then, such as "the host is not in sync". It is printed with the unit's log
-        after SILENT_S, and raised as SetupError after WAIT_S.
+        after SILENT_S, and raised as SetupError after WAIT_S. If the host refuses the token, this raises RefusedError.
         """
         is_silent = True
         for waited_s in self._machine.polls(WAIT_S):
@@ -169,10 +178,20 @@ class LocalHost:
                 say(f"  waiting for up to {WAIT_S} s; so far {failure}. {self._machine.journal_of(unit)}")
             self._machine.sleep(1)
             self._machine.check_running(unit)
-            with suppress(UnavailableError):
+            with _unless_unavailable():
                 if is_done():
                     return
         raise SetupError(f"after {WAIT_S} s, {failure}. {self._machine.journal_of(unit)}")
+
+
+@contextmanager
+def _unless_unavailable() -> Iterator[None]:
+    """Ignore that the host does not answer. If it has restarted alone and refuses the token, raise RefusedError."""
+    try:
+        yield
+    except UnavailableError as error:
+        if is_from_isolated_host(error):
+            raise RefusedError(HTTPStatus.SERVICE_UNAVAILABLE, str(error).rpartition("503: ")[2]) from error
 
 
 def _is_serving(node: dict[str, Any]) -> bool:

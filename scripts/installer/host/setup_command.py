@@ -448,8 +448,12 @@ class HostSetup:
     def _share_admin_token(self) -> None:
         """Replace the new admin token with one that is valid at all hosts.
 
-        The token made earlier in this run is only in this host's token file, so the other hosts would refuse it.
+        The token made earlier in this run is only in this host's token file, so the other hosts would refuse it. But a
+        host that has restarted alone would refuse its replacement, so the token stays while hosts are missing.
         """
+        if self._local.may_be_incomplete:
+            say("  it works only on this host; when the others are back, run `sudo threefold rotate --admin-token`")
+            return
         token_file = self._machine.path(f"{SECRETS}/tokens.toml")
         local_hash = tokens.digest_of(self._local.token())
         name = new_admin_name()

@@ -31,6 +31,8 @@ def plan_all_secrets(plan: SetupPlan, host: RotatingHost) -> None:
     plan.add("give the saved searches to the new admin token", partial(host.hand_over_searches, admin_names))
 
     host.note_restart(plan)
+    if host.peers:
+        plan.note("until a second host has the new secrets, only the new admin token may read at this one")
     _note_revocations(plan, [*admin_names, *collector_names])
     if has_ca:
         plan.note(

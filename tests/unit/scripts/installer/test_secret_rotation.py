@@ -174,6 +174,7 @@ def test_the_plan_tells_the_effects_and_changes_nothing_without_consent(hosts, s
     plan = hosts.run(hosts.first, "", typed="n\n", exit_code=1).stderr
 
     assert effect in plan
+    assert "only the new admin token may read" in plan
     assert ", ".join(["admin", "collector-0a1b2c", *INVITED]) in plan
     assert before == hosts.first.files()
 

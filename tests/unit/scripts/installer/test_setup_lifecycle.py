@@ -28,6 +28,7 @@ from scripts.machine.files_programs_systemd import UNITS, SetupError
 from scripts.machine.setup_plan import ERASE_LINE
 from scripts.recovery import last_restore_record
 from scripts.shared import local_systemd_service
+from tests.support.incomplete_log import ISOLATED_HOST
 from tests.support.scripts import setup_machine
 from tests.support.scripts.setup_machine import ALONE, EVERYTHING, run
 
@@ -312,6 +313,28 @@ def test_a_new_admin_token_on_a_host_with_peers_is_one_of_the_whole_cluster(inst
     # The imitated command prints its own number as the token.
     number = int(installed.read(local_systemd_service.ADMIN_TOKEN).removeprefix("SECRET-"))
     assert "--scope admin --cluster" in installed.commands[number - 1]
+
+
+def test_a_new_admin_token_stays_in_the_token_file_while_hosts_are_missing(installed):
+    """A host that has restarted alone would refuse a token of the cluster, and so lock its operator out."""
+    add_peer(installed)
+    installed.delete(local_systemd_service.ADMIN_TOKEN)
+    installed.client.on_incomplete = lambda note: note("the log may be incomplete")
+
+    output = run("--yes")
+
+    number = int(installed.read(local_systemd_service.ADMIN_TOKEN).removeprefix("SECRET-"))
+    assert "--scope admin --secrets" in installed.commands[number - 1]
+    assert "rotate --admin-token" in output
+    assert 1 == output.count("warning: the log may be incomplete")
+
+
+@pytest.mark.parametrize("arguments", ["--yes", "--restart --yes"])
+def test_a_host_that_has_restarted_alone_and_refuses_the_admin_token_is_not_waited_for(installed, arguments):
+    add_peer(installed)
+    installed.client.cluster.side_effect = installed.client.position.side_effect = ISOLATED_HOST
+
+    assert str(ISOLATED_HOST) in run(arguments, 1)
 
 
 def test_a_stopped_host_stays_in_its_cluster(installed):
