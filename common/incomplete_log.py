@@ -1,4 +1,4 @@
-"""Words the notice that the log may be incomplete, for every answer, notification and record that carries it.
+"""Builds the notice that the log may be incomplete, for every answer, notification and record that carries it.
 
 The logging nodes decide that, and name the *missing nodes* in each answer to a read; see nodes/replication/DESIGN.md.
 """

@@ -153,10 +153,11 @@ class Middleware:
             raise ForbiddenError(f"the {principal} is limited to topics, and this request covers all")
         request.context.seal = partial(self._access.seal, topics)
 
-        # Whatever does more than send may depend on a log that is incomplete. Probes are answered in any state.
+        # Any request that does more than send may depend on a log that is incomplete, so its response must say that. A
+        # host that has restarted alone refuses most such requests, except probes, which have `any_host`.
         if scope not in (None, Scope.WRITE):
             incomplete_answers.watch(request, self._services.client.session)
-            isolated_from = max((credentials.isolated_from for credentials in credential_logs), default=())
+            isolated_from = next((source.isolated_from for source in credential_logs if source.isolated_from), ())
             if isolated_from and not route.any_host and not self._access.is_allowed_in_isolation(principal):
                 raise _refusal_in_isolation(isolated_from)
 

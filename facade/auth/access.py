@@ -136,7 +136,7 @@ class Access:
 
         On a host with tokens, that is only an admin token of its own file, which its operator can edit.
         """
-        if not self._tokens or self._owners:
+        if not self._tokens or self._owners:  # A host that trusts its owner has only the token of its sign-in link.
             return True
         if not principal or Scope.ADMIN not in principal.scopes:
             return False

@@ -88,7 +88,7 @@ class TruncatedWarning(UserWarning):
 
 
 class IncompleteWarning(UserWarning):
-    """Issued when an answer may lack messages, because hosts have not returned from an outage of all."""
+    """Issued when an answer may lack messages, because the log has started without some of its hosts."""
 
 
 class HintWarning(UserWarning):

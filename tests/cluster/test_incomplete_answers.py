@@ -123,7 +123,7 @@ def test_a_stale_host_refuses_a_revoked_token_and_one_on_an_empty_disk_only_warn
     assert 3 == run(1, "erase", "--query", "Elm", "--yes").returncode
     second = serve(2)
     wait_until_in_sync(*addresses, token=admin)
-    assert 0 == run(1, "count").returncode
+    eventually(lambda: run(1, "count").returncode == 0)
 
     leaver = run(1, "tokens", "add", "leaver", "--scope", "read").stdout.strip()
     assert 0 == run(1, "send", "ada lives in Elm Street").returncode
@@ -150,6 +150,8 @@ def test_a_stale_host_refuses_a_revoked_token_and_one_on_an_empty_disk_only_warn
 
     site.serve(1, *site.data(1), "--secrets", str(tmp_path / "secrets"))
     eventually(knows_the_revocation, timeout_s=LONGEST_S)
+    # The first host was the last one in sync, so it may serve for a moment before the two logs have merged.
+    wait_until_in_sync(*addresses, token=admin)
     eventually(lambda: get(2, reader).status == 200)
     assert ["still writable"] == [message["msg"] for message in get(2, reader).document["messages"]]
 

@@ -29,7 +29,7 @@ class _ErasureBegin(Struct, tag="begin"):
 
 
 class _ErasureEnd(Struct, tag="end", omit_defaults=True):
-    """With `missing_nodes`, it has run to its end on a log that may have lacked matches, and is shown as unfinished."""
+    """The end of an erasure. If it has `missing_nodes`, the log may have lacked matches, so it counts as unfinished."""
 
     id: str
     state: Literal["complete", "interrupted"]
@@ -54,6 +54,7 @@ def record_end(client: Client, record: ErasureRecord, missing_nodes: Sequence[st
 
     It is complete only if no nodes were missing while it looked for its matches.
     """
+    # Earlier releases know only these two states, and ignore `missing_nodes`. They must not show it as complete.
     state: Literal["complete", "interrupted"] = "interrupted" if missing_nodes else "complete"
     entry = _ErasureEnd(record.id, state, record.erased or 0, tuple(missing_nodes))
     _store(client, entry)

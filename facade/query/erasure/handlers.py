@@ -136,7 +136,8 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
     # The request is confirmed. Refuse it if it is not allowed, or would erase more than the preview showed.
     if refusal := _refusal_if_copied_host(services) or _refusal(body, matches, refusals):
         raise refusal
-    if was_incomplete and not incomplete_answers.missing_nodes(request):  # Their matches may be outside of its range.
+    # A confirmation covers only the range of its preview, so it could spare the matches of a host that has returned.
+    if was_incomplete and not incomplete_answers.missing_nodes(request):
         raise ChangedMatchesError(f"hosts were missing at the time of the preview; {_ASK_AGAIN}")
     if len(matches) > max_erased:
         raise ChangedMatchesError(
@@ -272,10 +273,10 @@ def _refusal_if_copied_host(services: QueryServices) -> NotErasableError | None:
     )
 
 
-def _warning(services: QueryServices, *others: str) -> str | UnsetType:
-    """Say what may remain after an erasure: copies in the archive, and what the `others` say that are not empty."""
+def _warning(services: QueryServices, *other_warnings: str) -> str | UnsetType:
+    """Say what may remain after an erasure: join any warning about the archive with the others that are not empty."""
     about_archive = f"erased messages may stay in the archive: {services.doubt}" if services.doubt else ""
-    return "; ".join(filter(None, (about_archive, *others))) or UNSET
+    return "; ".join(filter(None, (about_archive, *other_warnings))) or UNSET
 
 
 def _why_unfinished(request: falcon.Request) -> str:
