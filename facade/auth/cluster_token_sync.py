@@ -23,7 +23,7 @@ from common.client.replicated_objects import ObjectKind, ObjectTable, VersionedE
 from common.client.token_cache_file import TOKENS
 from common.errors import RequestError, ServiceError
 from common.file_helpers import explained
-from common.protocol.read_position import BEGINNING
+from common.protocol.read_position import BEGINNING, NOW
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Arrived, ReadSince, State
 from common.security.tokens import TokenEntry, Tokens
 from facade.client.client import Client
@@ -161,6 +161,8 @@ class CredentialLog(Generic[Entry]):
             # After repeated failures, requests stop waiting for a read, and use the known entries. That is meant for
             # ready nodes that cannot read the entries, so an outage of all nodes resets the count.
             is_ready = any(state == State.READY for _, state in self._client.connection.states(until_ready=True))
+            if is_ready and self._failures >= TOLERATED_FAILURES:
+                self._check_isolation()  # first, because no request waits for a read after this failure
             self._failures = self._failures + 1 if is_ready else 0
             raise
         if began_s < self._last_read_began_s:  # A later read has overtaken this one.
@@ -173,7 +175,7 @@ class CredentialLog(Generic[Entry]):
         self._in_log = in_log = self._unexpired(in_log)
         self._last_read_began_s = began_s
         self._failures = 0
-        self.isolated_from = (last_page.missing_nodes or ()) if last_page.is_isolated else ()
+        self.isolated_from = _isolated_from(last_page)
 
         # A known revocation is kept even if a restore has removed it from the log, and `poll` then stores it again. If
         # the copy on disk was unreadable so far, try it again, because it may have further revocations.
@@ -187,6 +189,12 @@ class CredentialLog(Generic[Entry]):
             self.entries = entries
             self._on_change(entries.values())
             self._save()
+
+    def _check_isolation(self) -> None:
+        """Update `isolated_from` while the entries are unreadable. A read at the end of the log needs no archive."""
+        with suppress(ServiceError, RequestError):
+            request = ReadSince(position=NOW, limit=1, topics=(self._kind.topic,))
+            self.isolated_from = _isolated_from(self._client.connection.ask(request, Arrived))
 
     def _unexpired(self, entries: dict[str, Entry]) -> dict[str, Entry]:
         now_ms = ids.now_ms()
@@ -250,3 +258,8 @@ class ClusterTokens(CredentialLog[TokenEntry]):
     ) -> None:
         super().__init__(client, TOKENS, copy, noun="token", on_change=tokens.apply, clock=clock)
         self.tokens = tokens
+
+
+def _isolated_from(page: Arrived) -> tuple[str, ...]:
+    """Return the missing nodes if a page comes from a node that has restarted alone, and otherwise none."""
+    return (page.missing_nodes or ()) if page.is_isolated else ()

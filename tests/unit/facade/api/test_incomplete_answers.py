@@ -2,10 +2,12 @@
 
 import json
 from fnmatch import fnmatchcase
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
+from common.errors import UnavailableError
 from common.security.tokens import Scope, TokenFile, Tokens, digest_of
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import ClusterTokens
@@ -236,6 +238,19 @@ def test_the_refusal_ends_only_when_the_revocations_of_the_peer_have_been_read(s
     server("GET", "/v1/messages")
 
     assert 503 == server("GET", "/v1/messages", user="deputy").status_code
+
+
+def test_a_host_that_cannot_read_the_tokens_still_notices_the_start_and_end_of_its_isolation(server, monkeypatch):
+    """A power cut of all hosts may also stop the archive that has the cluster's tokens."""
+    monkeypatch.setattr(server.cluster, "_read", Mock(side_effect=UnavailableError("the archive", "no answer")))
+    for is_isolated, status in ((True, 503), (False, 200)):
+        server.system.is_isolated = is_isolated
+        for _ in range(2):
+            server.system.advance(60)
+            server.cluster.poll()
+
+        assert status == server("GET", "/v1/messages", user="reader").status_code
+        assert 200 == server("GET", "/v1/messages").status_code
 
 
 def test_a_host_that_requires_no_tokens_refuses_nobody():
