@@ -280,16 +280,7 @@ def _ask_cluster(
     try:
         response = request(_client())
     except UnavailableError as error:
-        if is_from_isolated_host(error):
-            if _has_given_urls(context):  # That host may run on another machine, and use another token file.
-                raise
-            return "the host has restarted alone, and admits only the admin tokens of its token file"
-        if only_reads or _is_host_stopped(context, error):
-            return "the cluster does not answer"
-        raise FatalError(
-            f"the cluster did not confirm the change, and no token file was changed: {error}. When it answers again, "
-            f"see with `{PROGRAM} tokens list` whether it has made the change"
-        ) from error
+        return _why_file_after(error, context, only_reads=only_reads)
     except RefusedError as error:
         if error.status in _NO_ACCESS:
             return "the command has no admin token"
@@ -297,6 +288,20 @@ def _ask_cluster(
             raise
         response = {"warning": NO_TOKENS}
     return NO_TOKENS if NO_TOKENS in response.get("warning", "") else response
+
+
+def _why_file_after(error: UnavailableError, context: click.Context, *, only_reads: bool) -> str:
+    """Return the reason to use the token file after a request has failed with `error`, or raise if that is not safe."""
+    if is_from_isolated_host(error):
+        if _has_given_urls(context):  # That host may run on another machine, and use another token file.
+            raise error
+        return "the host has restarted alone, and admits only the admin tokens of its token file"
+    if only_reads or _is_host_stopped(context, error):
+        return "the cluster does not answer"
+    raise FatalError(
+        f"the cluster did not confirm the change, and no token file was changed: {error}. When it answers again, "
+        f"see with `{PROGRAM} tokens list` whether it has made the change"
+    ) from error
 
 
 def _is_host_stopped(context: click.Context, error: UnavailableError) -> bool:
