@@ -296,19 +296,13 @@ def _why_file_after(error: UnavailableError, context: click.Context, *, only_rea
         if _has_given_urls(context):  # That host may run on another machine, and use another token file.
             raise error
         return "the host has restarted alone, and admits only the admin tokens of its token file"
-    if only_reads or _is_host_stopped(context, error):
+    # A host that refuses the connection has not got the request, and reads its token file when it starts.
+    if only_reads or isinstance(error.__cause__, ConnectionRefusedError):
         return "the cluster does not answer"
     raise FatalError(
         f"the cluster did not confirm the change, and no token file was changed: {error}. When it answers again, "
         f"see with `{PROGRAM} tokens list` whether it has made the change"
     ) from error
-
-
-def _is_host_stopped(context: click.Context, error: UnavailableError) -> bool:
-    """True if nothing listens at the host's address, and no host is starting in the selected data folder."""
-    data = context.meta.get(f"{PROGRAM}.data")
-    is_starting = data is not None and data_folder_lookup.is_running(expanded(data))
-    return isinstance(error.__cause__, ConnectionRefusedError) and not is_starting
 
 
 def _select_running_host(context: click.Context, path: Path, data: Path | None) -> bool:

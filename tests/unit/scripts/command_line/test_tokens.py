@@ -12,7 +12,6 @@ import urllib3
 from click.testing import CliRunner
 
 from common.client import token_cache_file
-from common.config import data_folder_lookup
 from common.errors import FatalError
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from scripts.client import Client
@@ -20,7 +19,6 @@ from scripts.command_line import program
 from scripts.command_line.admin import tokens
 from scripts.command_line.commands.shared_options import Terminal
 from scripts.launcher.free_ports import write_config
-from scripts.shared import data_folder_selection
 from tests.support.incomplete_log import ISOLATED_HOST
 from tests.unit.scripts.fakes import run_scripted
 
@@ -213,16 +211,11 @@ def test_a_change_fails_after_a_timeout_and_leaves_the_file_alone(monkeypatch, t
     assert names == ["old"]
 
 
-@pytest.mark.parametrize(("is_starting", "expected"), [(False, ["old", "ci"]), (True, ["old"])])
-def test_a_token_goes_into_the_file_only_if_the_host_is_stopped(monkeypatch, tmp_path, is_starting, expected):
-    monkeypatch.setattr(data_folder_lookup, "folders_of", lambda *_: [tmp_path / "data"])
-    monkeypatch.setattr(data_folder_lookup, "is_running", lambda _folder: is_starting)
-    monkeypatch.setattr(data_folder_selection, "has_tokens_of", lambda *_: True)
-
+def test_a_token_goes_into_the_file_if_the_host_is_stopped(monkeypatch, tmp_path):
     ended, names = run_at_failing_host(monkeypatch, tmp_path, refused_connection(), "add", "ci", "--scope", "read")
 
-    assert bool(ended.exit_code) == is_starting
-    assert names == expected
+    assert 0 == ended.exit_code
+    assert ["old", "ci"] == names
 
 
 @pytest.mark.parametrize(("url", "expected"), [("", ["old", "rescue"]), ("http://127.0.0.1:1", ["old"])])
