@@ -562,9 +562,14 @@ class Tailed(WireReply, frozen=True, kw_only=True):
 
 
 class KeyOwners(WireReply, frozen=True, kw_only=True):
-    """Each requested key that is in use, with the id of its message. That message may have been erased."""
+    """Each requested key that is in use, with the id of its message. That message may have been erased.
+
+    Attributes:
+        vector: covers those messages, even if they are older than the node's process.
+    """
 
     owners: Annotated[tuple[tuple[str, MessageId], ...], Meta(max_length=PAGE_MESSAGES)]
+    vector: Vector = ()
 
 
 class Total(WireReply, frozen=True, kw_only=True):

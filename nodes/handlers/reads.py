@@ -107,8 +107,9 @@ class ReadHandler:
         return Total(messages=messages, last_id=last_id)
 
     async def read_keys(self, request: ReadKeys) -> KeyOwners:
-        claims, _ = await self._barrier.read(request, partial(self._journal.find_keys, request.keys))
-        return KeyOwners(owners=tuple((key, claims[key].message_id) for key in request.keys if key in claims))
+        claims, recent = await self._barrier.read(request, partial(self._journal.find_keys, request.keys))
+        owners = tuple((key, claims[key].message_id) for key in request.keys if key in claims)
+        return KeyOwners(owners=owners, vector=self._barrier.with_earlier_origins(recent) if owners else ())
 
     async def read_since(self, request: ReadSince) -> Arrived:
         """Return the matching messages that arrived after a client's position, and the position to resume from."""

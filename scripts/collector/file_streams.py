@@ -33,12 +33,15 @@ class RangeChecksum(NamedTuple):
         """A sample that ends at a power of two, such as 4096, is kept however much the file grows."""
         return self.end.bit_count() == 1
 
+    def is_in(self, file: OpenFile) -> bool:
+        return _matches_checksums(file, [self])
+
 
 class Gap(NamedTuple):
     """The end of a stream that no file has any more. How much is lost is known once no request is under way.
 
     Attributes:
-        start: the length of the copy to which the stream was shortened; 0 if it has no file at all.
+        start: the length to which the stream was shortened to fit a file; 0 if it has no file at all.
         end: the length that the stream was seen to have.
         cause: a sentence about what happened to its file.
         may_be_longer: the file was in use, so it may have had further lines that were never seen.
@@ -179,9 +182,9 @@ class Stream:
         self.marks = _thinned_samples(self.marks + new_samples)
         return True
 
-    def shorten_to(self, file: OpenFile) -> None:
-        """Cut the length and the fingerprint of this stream down to a copy that lacks its last bytes."""
-        self.length = file.text_length()
+    def shorten_to(self, file: OpenFile, length: int) -> None:
+        """Cut the length and the fingerprint of this stream down to a file that has only its first `length` bytes."""
+        self.length = length
         self._set_prefix(file.prefix())
         self.digest = RangeChecksum(0, 0, 0)  # `grow_with` computes it again
         self.marks = [sample for sample in self.marks if sample.end < self.length] + _sample_checksums(

@@ -18,8 +18,10 @@ from . import copy_detection
 from .copy_detection import SECOND_NS
 from .file_listing import Name
 from .file_streams import Gap, Stream
+from .lost_file_ends import LostEnds
 from .plain_or_compressed_reader import OpenFile
 from .rotated_names import has_stem_of, series_of
+from .state import State
 from .stream_to_file_mapping import Assignments, Search
 
 SEARCH_S = 2.0  # A stream is searched for this long before it counts as gone.
@@ -40,8 +42,8 @@ class _PossibleCopy(NamedTuple):
 class MissingStreams:
     """Searches for all streams at its start, and later for those that lose their file."""
 
-    def __init__(self, assignments: Assignments) -> None:
-        self._assignments = assignments
+    def __init__(self, assignments: Assignments, state: State) -> None:
+        self._assignments, self._state = assignments, state
         self._is_first = True
         for stream in assignments.streams:
             if not stream.gone_at:
@@ -108,7 +110,7 @@ class MissingStreams:
         """Reunite streams with the files that they were read from before, as after a restart or a rename.
 
         Each open file without a stream (an undecided one) is looked up by its inode (`identity`). It gets that stream
-        back if it still has the stream's content.
+        back if it still has the stream's content, or if a power cut has only taken the end of that.
         """
         assignments = self._assignments
         if not assignments.undecided:
@@ -116,6 +118,7 @@ class MissingStreams:
         by_identity = {
             tuple(stream.identity): stream for stream in assignments.streams if stream not in assignments.file_of
         }
+        lost_ends = LostEnds(self._state)
 
         def resume(file: OpenFile) -> None:
             stream = by_identity.get(tuple(file.identity))
@@ -123,10 +126,20 @@ class MissingStreams:
                 return
             has_content = stream.is_archived_in(file) or stream.agrees_with(file)
             is_resumed = has_content and not stream.is_rewritten_in(file) and assignments.assign(file, stream)
-            if not is_resumed:  # it is the same inode with other content
-                stream.note_truncation()
+            if not is_resumed and not self._resume_before_lost_end(stream, file, lost_ends):
+                stream.note_truncation()  # It is the same inode with other content.
 
         assignments.each(resume, assignments.undecided)
+
+    def _resume_before_lost_end(self, stream: Stream, file: OpenFile, lost_ends: LostEnds) -> bool:
+        """Shorten a stream to what a power cut has left of its file. Return False if the file may be rewritten."""
+        length = lost_ends.surviving_length(stream, file)
+        if not length:
+            return False
+        # The gap moves the offset back, but only after the response to a pending request has advanced it.
+        self._assignments.set_gap(stream, Gap(length, stream.length, f"{stream.path} has lost its end in a crash"))
+        stream.shorten_to(file, length)
+        return self._assignments.assign(file, stream)
 
     def _open_neighbours(self, wanted: dict[Stream, Search]) -> None:
         """Open the recently changed files near the `wanted` streams that start like one of them, as undecided files."""
@@ -316,7 +329,7 @@ class MissingStreams:
             copy.text_length(), stream.length, f"the end of {stream.path} is missing in its copy {copy.name.path}"
         )
         self._assignments.set_gap(stream, gap)
-        stream.shorten_to(copy)
+        stream.shorten_to(copy, copy.text_length())
         self._move(stream, copy)
 
     def _is_out_of_reach(self, stream: Stream) -> bool:

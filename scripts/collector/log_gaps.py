@@ -25,6 +25,7 @@ from ..client.errors import Error
 from ..client.idempotency_keys import new_key
 from . import sent_ranges
 from .delivery import Post
+from .file_streams import Stream
 from .known_file_streams import Catalog
 from .options import SERVICE_STATE
 from .problem_reports import Reports
@@ -95,6 +96,8 @@ class GapWatch:
 
     A restore restarts all nodes, so the next receipt has a new origin, which causes a check. Only while no receipts
     arrive, or while something is open, does it check every CHECK_S.
+
+    `query` is the collector's general query string, and `file_queries` has that of each pattern.
     """
 
     def __init__(
@@ -104,11 +107,12 @@ class GapWatch:
         state: State,
         reports: Reports,
         query: str,
+        file_queries: Mapping[str, str],
         *,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._receipts, self._streams, self._state, self._reports = receipts, streams, state, reports
-        self._clock = clock
+        self._file_queries, self._clock = file_queries, clock
         self._check = GapCheck(receipts, state, state.folder, query)
         self._due_s = clock()
         self._has_failed = False
@@ -125,7 +129,8 @@ class GapWatch:
         receipt = answer.get("receipt")
         if not answer["stored"] and not receipt:
             return
-        ranges = sent_ranges.ranges_of(request, answer["chunks"], self._streams, self._query_id(request, answer))
+        query_id = self._query_id(request["query"], answer.get("topic", ""))
+        ranges = sent_ranges.ranges_of(request, answer["chunks"], self._streams, query_id)
         if not ranges:
             return
         self._receipts.add(receipt, ranges)
@@ -134,9 +139,17 @@ class GapWatch:
 
         if receipt and self._origins and not self._origins.issuperset(receipt):
             self._due_s, self._is_settled = self._clock(), False
+            # A restore may have cut the series of keys, so a recovery from before it would not find the later requests.
+            self._state.flush_next_commit()
         elif receipt and self._is_settled:
             self._due_s = self._clock() + CHECK_S
         self._origins.update(receipt or ())
+
+    def note_skipped(self, stream: Stream, end: int, receipt: Receipt) -> None:
+        """Keep the receipt of a run with `--again` for the lines up to `end`, before the stream skips them."""
+        query_id = self._query_id(self._file_queries.get(stream.pattern) or self._queries[""], "")
+        self._receipts.add(receipt, sent_ranges.range_of_file(stream, end, query_id))
+        self._due_s, self._is_settled = self._clock(), False  # The log may have been restored since that run.
 
     def check_if_due(self, post: Post, *, is_last_chance: bool = False) -> None:
         """Check the receipts if that is due, or if the run is about to end and the last attempt has failed."""
@@ -165,14 +178,13 @@ class GapWatch:
             "--no-refill instead of --refill"
         )
 
-    def _query_id(self, request: Mapping[str, Any], answer: Mapping[str, Any]) -> str:
+    def _query_id(self, query: str, topic: str) -> str:
         """Save the options of a request for a refill, and return their id.
 
         They name the topic, because the refill may have a token with another first topic.
         """
-        query = request["query"]
-        if "topic" in answer and "&topic=" not in query:
-            query += "&" + urlencode({"topic": answer["topic"]})
+        if topic and "&topic=" not in query:
+            query += "&" + urlencode({"topic": topic})
         query_id = hashlib.sha256(query.encode()).hexdigest()[:12]
         if query_id not in self._queries:
             self._queries[query_id] = query

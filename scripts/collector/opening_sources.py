@@ -32,12 +32,14 @@ class Inputs(NamedTuple):
         sources: by the names that saved requests have. Unused kinds exist too, for the request of a previous run.
         listeners: the sources that must be stopped before the end, because only memory has their input.
         queries: each query string that the sources use, with the plan's name of the first that does.
+        file_queries: the query string of each pattern.
         advice, handover, streams: those of the files.
     """
 
     sources: dict[str, Source]
     listeners: list[Syslog]
     queries: dict[str, str]
+    file_queries: dict[str, str]
     advice: Advice
     handover: Handover
     streams: Catalog
@@ -138,7 +140,7 @@ def open_inputs(
         "journal": stack.enter_context(open_journals(journals, state, reports, follows=follows)),
         "syslog": Group(listeners, partial(_listener_of, listeners)),
     }
-    return Inputs(sources, listeners, queries, advice, handover, tracker.streams)
+    return Inputs(sources, listeners, queries, file_queries, advice, handover, tracker.streams)
 
 
 def _listener_of(listeners: list[Syslog], batch: Batch) -> Syslog | None:

@@ -251,7 +251,7 @@ class OpenFile:
         if start + index >= self._hole_wait_end:
             self._hole_wait_end, self._hole_deadline_s = end, now_s + HOLE_S
         self.is_waiting_at_hole = True
-        return self._end_of_character(start + index)
+        return self.end_of_character(start + index)
 
     def _find_text_end(self, offset: int) -> int:
         """Return the offset on disk at which only whole NUL characters follow, searching from `offset`.
@@ -269,12 +269,12 @@ class OpenFile:
             start = max(0, offset - BLOCK_BYTES)
             block = os.pread(self._descriptor, offset - start, start)
             if not _is_all_nuls(block):
-                return self._end_of_character(start + len(block.rstrip(b"\0")))
+                return self.end_of_character(start + len(block.rstrip(b"\0")))
             allocated_end = allocated_end or _end_of_allocated_data(self._descriptor, start)
             offset = min(start, allocated_end)
         return 0
 
-    def _end_of_character(self, offset: int) -> int:
+    def end_of_character(self, offset: int) -> int:
         """Move an offset past the NUL that follows it, if that is the second half of a character in UTF-16."""
         if offset % 2 == 0 or offset >= self.size:
             return offset

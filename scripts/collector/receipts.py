@@ -16,6 +16,7 @@ import secrets
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import reduce
 
 from . import sent_ranges
 from .sent_ranges import Ranges
@@ -96,6 +97,10 @@ class Receipts:
         spans = reversed([*self._saved, *self._recent])
         return list(dict.fromkeys(origin for span in spans for origin in span.receipt))
 
+    def joined_receipt(self) -> Receipt:
+        """The receipt that covers all spans."""
+        return reduce(joined_receipts, (span.receipt for span in [*self._saved, *self._recent]), {})
+
     def query_ids(self) -> set[str]:
         """The ids of the query strings with which the ranges were sent."""
         spans = [*self._saved, *self._recent]
@@ -107,7 +112,10 @@ class Receipts:
 
     def may_begin_earlier(self, gap: Span) -> bool:
         """True if the log may also lack the lines before a gap, for which there are no receipts."""
-        return self.since_s != 0 and gap is self._saved[0]
+        if self.since_s is None:
+            return True
+        earlier_spans = [span for span in self._saved if span.number < gap.number]
+        return self.since_s != 0 and all(span.until_s < self.since_s for span in earlier_spans)
 
     def add(self, receipt: Receipt | None, ranges: Ranges) -> None:
         """Note what a request has stored. `receipt` is None if the server has given none."""
@@ -140,6 +148,7 @@ class Receipts:
         if all(is_lost(span) == bool(span.gap_id) for span in [*self._saved, *self._recent]):
             return
         self._save_recent(len(self._recent))
+        self._state.flush_next_commit()  # After a power cut, the gap would get another id, and be filled once more.
 
         # Consecutive lost spans become one gap. An earlier gap stays as it is, because a refill may be working on it.
         new_gap = None
@@ -157,6 +166,7 @@ class Receipts:
 
     def close_gap(self, gap: Span, receipt: Receipt) -> None:
         """Give a gap the receipt of its refill, which a further restore may lose again. Without one, forget it."""
+        self._state.flush_next_commit()  # Its closing file may be deleted from now on.
         if receipt:
             gap.receipt, gap.gap_id = receipt, ""
             self._save(gap)

@@ -33,6 +33,7 @@ NOTICE_S = 6 * CHECK_S  # the limit on the wait for a running collector to notic
 PAUSE_S = 0.5
 _PROGRESS = "state.refill"  # a subfolder
 _GAP_ID, _RECEIPT = "refill of", "refill receipt"  # in the state of a refill
+_WITHOUT_RECEIPTS = "To send the last 9 hours again, run its command with --once --since 9h and a new --state"
 
 Send = Callable[[Delivery, State, Reports], None]  # sends until the delivery is drained or a signal arrives
 
@@ -120,8 +121,8 @@ def _current_gaps(folder: Path, post: Post, query: str, reports: Reports) -> lis
             receipts = Receipts(state)
             if receipts.since_s is None and not receipts.origins():
                 raise Error(
-                    f"the collector of {folder} has no receipts, so it cannot tell what the log lacks. To send the "
-                    "last 9 hours again, run its command with --once --since 9h and a new --state"
+                    f"the collector of {folder} has no receipts, so it cannot tell what the log lacks. "
+                    f"{_WITHOUT_RECEIPTS}"
                 )
             known_ids = {gap.gap_id for gap in receipts.gaps()}
             delete_closing_files(folder, receipts.gaps())
@@ -130,6 +131,8 @@ def _current_gaps(folder: Path, post: Post, query: str, reports: Reports) -> lis
                 raise Error("the server cannot tell what the log lacks: `threefold status` names any missing hosts")
             if state.folder == folder or known_ids.issuperset(gap.gap_id for gap in receipts.gaps()):
                 check.update_status(post)
+                if any(map(receipts.may_begin_earlier, receipts.gaps())):
+                    reports.warn(f"the log may also lack lines from before the collector had receipts. {_WITHOUT_RECEIPTS}")
                 return receipts.gaps()
         if time.monotonic() > deadline_s:
             raise Error(f"the running collector has not noticed the gap within {NOTICE_S:g} s; check its output")

@@ -39,6 +39,7 @@ class Handover:
     Attributes:
         waiting: the streams whose offset will advance once no request is in flight. They must not be read until then.
         advanced: the streams whose offset it has advanced.
+        on_skip: is called before that, with the stream, its next offset, and the receipt of the second reading.
     """
 
     def __init__(
@@ -58,16 +59,19 @@ class Handover:
         self._reread_streams = defaultdict[tuple[str, str], list[Stream]](list)  # by topic and log
         self.waiting: set[Stream] = set()
         self.advanced: set[Stream] = set()
+        self._receipts: dict[Stream, dict[str, int]] = {}  # by the stream of the second reading
+        self.on_skip: Callable[[Stream, int, dict[str, int]], None] = lambda _stream, _offset, _receipt: None
 
-    def leave(self) -> bool:
-        """Write a handover file with the offsets that this second reading has reached.
+    def leave(self, receipt: dict[str, int]) -> bool:
+        """Write a handover file with the offsets that this second reading has reached, and the receipt of its lines.
 
         Returns False, and writes nothing, if it has found no file with content. Raises StateError.
         """
         streams = [stream for stream in self._tracker.streams if not stream.is_passed_over]
         if streams:
             entries = [
-                [self._topics.get(stream.pattern, ""), saved_streams.for_handover(vars(stream))] for stream in streams
+                [self._topics.get(stream.pattern, ""), saved_streams.for_handover(vars(stream), receipt)]
+                for stream in streams
             ]
             name = _HANDOVER.format(f"{secrets.token_hex(8)}@{quote(self._cluster_id(), safe='')}")
             write_file(self._state.folder / name, json.dumps(entries))
@@ -92,6 +96,7 @@ class Handover:
         self.waiting = set()
         self.advanced.update(positions)
         for stream, reread in positions.items():
+            self.on_skip(stream, reread.offset, self._receipts[reread])
             stream.offset = reread.offset
             stream.preamble = stream.preamble | reread.preamble
             self._tracker.streams.save(stream)
@@ -107,6 +112,7 @@ class Handover:
                 path.unlink(missing_ok=True)
             self._loaded_files.clear()
             self._reread_streams.clear()
+            self._receipts.clear()
 
     def _load_file(self, path: Path) -> None:
         """Load the streams of a handover file. A damaged file is reported, and is not read again.
@@ -116,7 +122,9 @@ class Handover:
         self._loaded_files.add(path)
         try:
             for topic, saved in json.loads(path.read_bytes()):
-                stream = loaded_stream(saved_streams.from_handover(saved))
+                members, receipt = saved_streams.from_handover(saved)
+                stream = loaded_stream(members)
+                self._receipts[stream] = receipt
                 self._reread_streams[topic, unrotated(stream.label)].append(stream)
         except (OSError, ValueError, TypeError, LookupError) as error:
             self._reports.doubt(f"cannot read {path}, so lines that --again has stored may be stored twice: {error}")

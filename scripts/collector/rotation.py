@@ -81,7 +81,7 @@ class Tracker:
         self._assignments = Assignments(self._files, self.streams, reports, clock)
         self._assignments.last_scan_ns = state.load("last scan", 0)
         self._first_use = FirstUse(patterns, since or {}, state, self._assignments.last_scan_ns)
-        self._missing = MissingStreams(self._assignments)
+        self._missing = MissingStreams(self._assignments, state)
         self._new_files = NewFiles(self._assignments, self._first_use, destinations or {})
         self._deleted_files = DeletedFiles(deleted_bytes, clock)
         self._thorough_at_s = self._save_scan_at_s = clock()

@@ -80,7 +80,8 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
             state.folder, plan.flags.file_flags() if plan.flags and not general.again else {}, reports
         )
         inputs = open_inputs(plan, state, reports, stack, lambda: binding.cluster_id, token_topic=options.token_topic)
-        gaps = GapWatch(receipts, inputs.streams, state, reports, general.query())
+        gaps = GapWatch(receipts, inputs.streams, state, reports, general.query(), inputs.file_queries)
+        inputs.handover.on_skip = gaps.note_skipped
         sources = {**inputs.sources, "reports": reports}
         delivery = Delivery(sources, state, reports, general.query(), on_stored=gaps.note_stored)
         heartbeat_s = None if general.again else general.heartbeat_s()  # it would hide a dead regular collector
@@ -117,7 +118,7 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
             state.set("has pointed to sources", True)
         loop.run(once=general.once)
 
-        return _finish(plan, inputs, delivery, reports)
+        return _finish(plan, inputs, delivery, reports, receipts)
 
 
 def _close_gaps(given: Connection, plan: Plan) -> int:
@@ -187,7 +188,7 @@ def _warn_of_unknown_zone(plan: Plan, reports: Reports) -> None:
             reports.doubt(warning)
 
 
-def _finish(plan: Plan, inputs: Inputs, delivery: Delivery, reports: Reports) -> int:
+def _finish(plan: Plan, inputs: Inputs, delivery: Delivery, reports: Reports, receipts: Receipts) -> int:
     """Print the final advice and the totals of a run, and return its exit code."""
     general = plan.general
     # The run is ending, so advise on badly parsed logs now, without waiting for more of their records.
@@ -208,7 +209,7 @@ def _finish(plan: Plan, inputs: Inputs, delivery: Delivery, reports: Reports) ->
     if general.again and not is_drained:
         reports.say("error: --again was interrupted, so erase nothing yet; a repeat starts from the beginning")
     elif general.again:
-        has_read_files = inputs.handover.leave()  # This saves the offsets for the regular collector.
+        has_read_files = inputs.handover.leave(receipts.joined_receipt())  # for the regular collector
         if not has_read_files:
             reports.say("error: --again found no file with content, so erase nothing")
             return 1

@@ -46,18 +46,19 @@ def delete(state: State, stream_id: str) -> None:
         state.set(f"{kind} {stream_id}", None)
 
 
-def for_handover(members: dict[str, Any]) -> dict[str, Any]:
+def for_handover(members: dict[str, Any], receipt: dict[str, int]) -> dict[str, Any]:
     """Return the members of a stream for a handover file.
 
-    The preamble is stored in the member `cut`, because a collector of the previous release reads it there. A handover
-    does not otherwise use `cut`.
+    The preamble and the receipt are stored in the member `cut`, because a collector of the previous release accepts no
+    further member, and reads the preamble there. A handover does not otherwise use `cut`.
     """
     saved = dict(members)
-    saved["cut"] = {"preamble": saved.pop("preamble")}
+    saved["cut"] = {"preamble": saved.pop("preamble"), "receipt": receipt}
     return saved
 
 
-def from_handover(saved: dict[str, Any]) -> dict[str, Any]:
+def from_handover(saved: dict[str, Any]) -> tuple[dict[str, Any], dict[str, int]]:
+    """Return the members of a stream in a handover file, and the receipt of its lines, which may be empty."""
     members = dict(saved)
-    members["preamble"] = dict(members.pop("cut", None) or {}).get("preamble", {})
-    return members
+    extras = dict(members.pop("cut", None) or {})
+    return members | {"preamble": extras.get("preamble", {})}, extras.get("receipt", {})

@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from . import saved_streams
+from .file_streams import Stream
 from .journal_source import position_prefix, positions_in
 from .journalctl import Cursor, cursor_in
 from .known_file_streams import Catalog
@@ -38,13 +39,17 @@ def ranges_of(request: Mapping[str, Any], results: list[dict[str, Any]], streams
         return {key: [[*start, query_id], end] for key, (start, end) in _journal_ranges(request, results[0]).items()}
     if request["source"] != "files":
         return {}
-    ranges = {}
+    ranges: Ranges = {}
     for stream_id, result in zip(request["position"], results, strict=True):
         stream = streams.get(stream_id)
         if stream and result["taken"]:
-            start = [stream.offset, stream.preamble.get("header", ""), query_id]
-            ranges[FILE + stream_id] = [start, [stream.offset + result["taken"]]]
+            ranges |= range_of_file(stream, stream.offset + result["taken"], query_id)
     return ranges
+
+
+def range_of_file(stream: Stream, end: int, query_id: str) -> Ranges:
+    """Return the range from a stream's present offset to `end`."""
+    return {FILE + stream.id: [[stream.offset, stream.preamble.get("header", ""), query_id], [end]]}
 
 
 def query_id_of(start: Place) -> str:

@@ -12,7 +12,7 @@ import sqlite3
 import tempfile
 import threading
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -59,10 +59,14 @@ class State:
         try:
             _create_file(folder / "state.recent")
             self._recent = RecentChanges(folder / "state.recent", _seed(self._rows))
-            recent_values = _replayed(self._recent.read())
+            entries = self._recent.read()
         except OSError as error:
             self._db.close()
             raise _unusable_folder(folder, error) from error
+        self._earlier_rows = self._rows  # for `history`
+        recent_values: dict[str, Any] = {}
+        for entry in entries:
+            _apply(entry, recent_values)
         self._not_in_sqlite = {name: _as_json(value) for name, value in recent_values.items()}  # "null" deletes
         self._saved = _with_changes(self._saved, recent_values)
 
@@ -93,6 +97,17 @@ class State:
     def load_rest(self) -> dict[str, Any]:
         """Hand over all values that are not loaded yet, by name."""
         return {name: self.load(name) for name in list(self._saved)}
+
+    def history(self) -> Iterator[dict[str, Any]]:
+        """Yield the values as of the previous run's last checkpoint, and then after each of its later commits.
+
+        It is the same dictionary each time, in which a deleted value is None.
+        """
+        values = {name: json.loads(text) for name, text in self._earlier_rows.items()}
+        yield values
+        for entry in self._recent.earlier_entries():
+            _apply(entry, values)
+            yield values
 
     def set(self, name: str, value: Any) -> None:
         """Save a value as it is at the next commit; None deletes it."""
@@ -324,18 +339,16 @@ def _with_changes(values: dict[str, Any], changes: dict[str, Any]) -> dict[str, 
     return {name: value for name, value in (values | changes).items() if value is not None}
 
 
-def _replayed(entries: list[bytes]) -> dict[str, Any]:
-    """Replay the commits in `state.recent`, and return the latest value of each name.
+def _apply(entry: bytes, values: dict[str, Any]) -> None:
+    """Replay a commit of `state.recent` onto the values that the earlier commits have left.
 
     Each entry is a JSON pair: the values that were replaced as a whole, and for dictionaries that were only updated,
     their changed members.
     """
-    latest: dict[str, Any] = {}
-    for values, members in map(json.loads, entries):
-        latest |= values
-        for name, changed in members.items():
-            latest[name] |= changed
-    return latest
+    whole_values, changed_members = json.loads(entry)
+    values |= whole_values
+    for name, members in changed_members.items():
+        values[name] |= members
 
 
 def _boot_id() -> str:

@@ -15,6 +15,7 @@ import os
 import struct
 import time
 import zlib
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -31,13 +32,16 @@ class RecentChanges:
         self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self._flush_at_s: float | None = None
         self._checksum, self._end = seed, 0  # of the last frame
+        self._earlier_pieces: list[bytes] = []
         self.clear(seed)
+
+    def earlier_entries(self) -> Iterator[bytes]:
+        """Yield the entries that `read` has found once more, even after `clear`. They are kept compressed."""
+        return map(zlib.decompressobj(_RAW_DEFLATE).decompress, self._earlier_pieces)
 
     def read(self) -> list[bytes]:
         """The entries that earlier runs have written with this seed. Further ones are appended after them."""
         data = os.pread(self._descriptor, CAPACITY, 0)
-        decompressor = zlib.decompressobj(_RAW_DEFLATE)
-        entries = []
 
         # `_end` is where the valid frames end. Stop at unused space, or at a frame that is torn or has an older seed.
         while self._end + _HEADER.size <= len(data):
@@ -46,10 +50,10 @@ class RecentChanges:
             piece = data[start : start + length]
             if not length or zlib.crc32(piece, self._checksum) != checksum:
                 break
-            entries.append(decompressor.decompress(piece))
+            self._earlier_pieces.append(piece)
             self._checksum = checksum
             self._end = start + length
-        return entries
+        return list(self.earlier_entries())
 
     def clear(self, seed: int) -> None:
         """Discard all entries by starting again at offset 0 with this checksum seed, and reserve disk space."""

@@ -30,10 +30,11 @@ def host(tmp_path):
 def test_each_line_is_stored_once_through_a_rollback_an_upgrade_and_a_power_cut(host, tmp_path):
     logs, recent = [tmp_path / "a.log", tmp_path / "b.log"], tmp_path / "collector/state.recent"
     plan = plan_of({"patterns": list(map(str, logs)), "state": str(recent.parent)})
-    written = []
+    written, answers = [], []
 
     def post(query, body):
-        return host.post(f"/v1/collect?{query}", body)
+        answers.append(host.post(f"/v1/collect?{query}", body))
+        return answers[-1]
 
     def lose_answer(query, body):
         assert post(query, body)["stored"]
@@ -69,8 +70,14 @@ def test_each_line_is_stored_once_through_a_rollback_an_upgrade_and_a_power_cut(
         for _ in range(3):
             write_and_send(delivery, post)
     recent.write_bytes(before_cut)
+    host.running.kill()
+    host.start(ROOT, "after the cut")
+    recovery = len(answers)
     with collector() as delivery:
         write_and_send(delivery, post)
+
+    # A restore may also lose the lines that were left out, so the receipt must cover the host's previous run.
+    assert answers[recovery - 1]["receipt"].items() <= answers[recovery]["receipt"].items()
 
     with host.client() as client:
         stored = [message.text for message in client.read("shipped")]

@@ -143,7 +143,8 @@ class MemoryNode:
     async def readkeys(self, request):
         claims = await self.journal.find_keys(request.keys)
         owners = tuple((key, claims[key].message_id) for key in request.keys if key in claims)
-        return requests_and_replies.KeyOwners(owners=owners)
+        vector = tuple(VectorEntry(*entry) for entry in self.tables.vector.items())
+        return requests_and_replies.KeyOwners(owners=owners, vector=vector if owners else ())
 
     async def readtotal(self, request):
         count, last_id = await self.journal.total(request.topics)

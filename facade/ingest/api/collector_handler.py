@@ -122,7 +122,9 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     result = CollectResult(
         stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET, topic, lost
     )
-    if result.stored or (reader.results and not dropped):  # Lines that were only dropped need no receipt.
+    if lost_lines and lost_lines.has_left_out_lines:  # The lost requests may have stored them in any origin.
+        result = structs.replace(result, receipt=_receipt((), services.client.session.vector))
+    elif result.stored or (reader.results and not dropped):  # Lines that were only dropped need no receipt.
         result = structs.replace(result, receipt=_receipt(seen_before, services.client.session.vector))
     if reader.check:
         result = _with_check(result, reader.check, services, request)

@@ -6,7 +6,8 @@ lines cancels one equal line of the same file. Equal lines therefore stay as man
 not records, because a stack trace that a pause had split now arrives in one piece.
 
 A line that matches nothing is stored. That matters because a power cut can also take the end of a log file, whose
-program then writes other lines at the same offsets.
+program then writes other lines at the same offsets. So the first new record of a file also ends the comparison for that
+file: whatever follows it was written later, even if it equals a lost line.
 """
 
 import itertools
@@ -54,16 +55,21 @@ class LostLines:
     """The lines that the lost requests have stored, and that have not come again yet.
 
     Raises ServiceError if they cannot be read, and NotUpgradedError if no node can look up keys.
+
+    Attributes:
+        has_left_out_lines: `without_repeats` has found a line that is stored.
     """
 
     def __init__(self, client: Client, topic: str, lost: LostRequests) -> None:
         self._chunk_indexes = set(lost.chunks)
-        self._matched = int(f"0{lost.matched}", 16)  # a bit for each message whose lines have all come again
+        self._matched = int(f"0{lost.matched}", 16)  # a bit for each message that is no longer waited for
         self._lines = defaultdict[int, deque[_StoredLine]](deque)  # by the hash of the file's path and the line
         self._waiting_lines: dict[int, int] = {}  # by the number of their message
+        self._numbers_by_path = defaultdict[object, list[int]](list)  # of the messages of each file
         self._erased = defaultdict[int, list[int]](list)  # the numbers of the erased messages, by their time
         # By key, for each record that may be a repeat: its own time or 0, or None if it is plain text.
         self._structured_times: dict[str, int | None] = {}
+        self.has_left_out_lines = False
 
         for number, (message_id, message) in enumerate(_stored_messages(client, topic, lost)):
             checkpoint()
@@ -99,6 +105,8 @@ class LostLines:
 
     def _add(self, number: int, message: Message) -> None:
         path = fields_of(message.fields).get(PATH)
+        if path:
+            self._numbers_by_path[path].append(number)
         stored = _StoredLine(number, ids.time_ns(message.id), _fields_hash(message))
         for line in filter(str.strip, message.msg.split("\n")):
             self._lines[hash((path, line))].append(stored)
@@ -123,22 +131,30 @@ class LostLines:
                 stored = _same_event(message, own_ns, candidates)
             else:
                 stored = next(iter(candidates), None)
-            if not stored:
-                return self._unless_erased(message) if is_first else "\n".join(lines[index:])
+            if not stored or stored.number not in self._waiting_lines:
+                return self._unless_erased(message, path) if is_first else "\n".join(lines[index:])
             candidates.remove(stored)
             self._count_match(stored.number)
             is_first = False
         return message.msg if is_first else None
 
-    def _unless_erased(self, message: Message) -> str | None:
-        """Return the text of a message, or None if an erased one had its time. Nothing else is left of that."""
-        numbers = self._erased.get(ids.time_ns(message.id))
-        if not numbers:
-            return message.msg
-        self._count_match(numbers.pop())
-        return None
+    def _unless_erased(self, message: Message, path: object) -> str | None:
+        """Return the text of a message that matches no line, or None if an erased one had its time.
+
+        Nothing else is left of an erased message. So while one is unmatched, this message may still be a repeat, and
+        the comparison of its file goes on.
+        """
+        if numbers := self._erased.get(ids.time_ns(message.id)):
+            self._count_match(numbers.pop())
+            return None
+        if not any(self._erased.values()):
+            for number in self._numbers_by_path.pop(path, ()):
+                self._waiting_lines.pop(number, None)
+                self._matched |= 1 << number
+        return message.msg
 
     def _count_match(self, number: int) -> None:
+        self.has_left_out_lines = True
         self._waiting_lines[number] -= 1
         if not self._waiting_lines[number]:
             del self._waiting_lines[number]

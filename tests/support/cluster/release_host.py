@@ -74,7 +74,7 @@ class Host:
 
     def post(self, path, body):
         """The document of a POST of JSON in bytes, which must succeed."""
-        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         response = urllib3.request("POST", f"http://{self.address}{path}", body=body, headers=headers, timeout=WAIT_S)
         assert response.status < 300, response.data
         return response.json()

@@ -194,7 +194,7 @@ def test_a_stream_that_is_shortened_to_a_copy_is_all_in_that_copy(opened):
     stream, copy = stream_in(opened("app.log", STEPS)), opened("app.log.1", FEWER_STEPS)
     stream.offset = len(STEPS)
     assert not stream.is_all_in(copy)
-    stream.shorten_to(copy)
+    stream.shorten_to(copy, copy.text_length())
     assert stream.is_all_in(copy)
     assert 0 == stream.unsent_bytes
 

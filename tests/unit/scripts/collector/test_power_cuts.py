@@ -4,6 +4,7 @@ import json
 import os
 import random
 import time
+from contextlib import closing
 from datetime import UTC, datetime
 
 import pytest
@@ -178,6 +179,85 @@ def test_new_lines_in_the_place_of_a_lost_end_of_the_file_are_stored(machine, di
     restart_after_power_cut(machine, disk)
 
     assert ["paid"] * 5 == machine.texts()
+
+
+def test_a_line_after_a_new_one_is_stored_although_a_lost_end_had_an_equal_line(machine, disk):
+    machine.start()
+    collect_each(machine, "first\n")
+    machine.stop()
+    machine.start()
+    collect_each(machine, "second\n", "ping\n", "ping\n")
+    os.truncate(machine.logs / "app.log", len("first\nsecond\n"))
+    machine.write("booted\nping\n")
+
+    restart_after_power_cut(machine, disk)
+
+    assert ["booted", "first", "ping", "ping", "ping", "second"] == machine.texts()
+
+
+def timed_lines(numbers, word="order"):
+    return [f"{stamp(number)} INFO {word} {number} {'x' * 90}" for number in numbers]
+
+
+def collect_up_to_a_power_cut(machine, lines, *, is_sending=False):
+    """Store the lines in requests of 20, and keep the whole state."""
+    machine.start()
+    for start in range(0, len(lines), 20):
+        machine.fault = "lost answer" if is_sending and start + 20 >= len(lines) else None
+        collect_each(machine, "".join(f"{line}\n" for line in lines[start : start + 20]))
+    machine.kill()
+    machine.fault = None
+
+
+@pytest.mark.parametrize(
+    ("kept", "nuls", "new", "is_sending"),
+    [(33, 0, 0, False), (33, 0, 2, True), (33, 0, 150, False), (33, 4_000, 2, False), (12, 0, 30, True)],
+)
+def test_a_file_that_has_lost_its_end_continues_after_its_last_surviving_line(machine, kept, nuls, new, is_sending):
+    lines, new_lines = timed_lines(range(140)), timed_lines(range(200, 200 + new), "after the boot")
+    collect_up_to_a_power_cut(machine, lines, is_sending=is_sending)
+    os.truncate(machine.logs / "app.log", sum(len(line) + 1 for line in lines[:kept]))
+    machine.write("\0" * nuls + "".join(f"{line}\n" for line in new_lines))
+
+    machine.start()
+    machine.run()
+    collect_each(machine, "last\n")
+
+    unsent = [lines.pop()] if is_sending else []  # That line was still waiting for a stack trace.
+    assert sorted([*lines, *new_lines, "last"]) == stored_lines(machine)
+    assert len(unsent) == len(machine.losses()) == len(machine.reports())
+
+
+def test_a_lost_end_whose_requests_the_state_has_forgotten_repeats_only_the_lines_after_a_sample(machine):
+    lines, new_lines = timed_lines(range(140)), timed_lines(range(200, 300))
+    collect_up_to_a_power_cut(machine, lines)
+    with closing(state.State(machine.state_file.parent)) as saved:
+        saved.commit()  # This is a checkpoint.
+    (machine.logs / "app.log").write_text("".join(f"{line}\n" for line in lines[:36] + new_lines))
+
+    machine.start()
+    machine.run()
+
+    repeated = lines[4_096 // (len(lines[20]) + 1) : 36]
+    assert sorted(lines + repeated + new_lines) == stored_lines(machine)
+
+
+@pytest.mark.parametrize("change", ["same header", "same output without times", "edited in the middle"])
+def test_a_file_that_was_rewritten_around_a_power_cut_is_stored_again_whole(machine, change):
+    header, lines = [f"{stamp(0)} INFO the shop starts"], timed_lines(range(1, 140))
+    steps = [f"step {number} is done" for number in range(140)]
+    before, after = {
+        "same header": (header + lines, header + timed_lines(range(200, 210))),
+        "same output without times": (steps, [*steps[:100], "failed"]),
+        "edited in the middle": (lines, [*lines[:70], lines[70].replace("x", "y"), *lines[71:]]),
+    }[change]
+    collect_up_to_a_power_cut(machine, before)
+    (machine.logs / "app.log").write_text("".join(f"{line}\n" for line in after))
+
+    machine.start()
+    machine.run()
+
+    assert sorted(before + after) == stored_lines(machine)
 
 
 def test_a_second_reading_after_a_power_cut_stores_all_lines_anew(machine, disk, host):  # noqa: F811

@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+from facade.ingest.api import collector_handler
 from scripts.client import Error
 from scripts.collector import delivery, find_continuing_file, receipts, refill
 from scripts.collector.state import State
@@ -191,6 +192,44 @@ def test_a_collector_that_was_killed_still_knows_what_it_has_sent(host, log, mon
     assert 1 == collect(host, 4)
     assert 0 == host.collect(refill=True)
     assert lines(1, 2, 3, 4) == host.texts()
+
+
+def test_lines_that_the_collector_has_skipped_after_a_second_reading_are_refilled_too(host, log):
+    collect(host, 1, 2, field=["team=shop"])
+    backup = log.back_up()
+    host.write(lines(3, 4))
+    assert 0 == host.again("app.log")
+    assert 0 == collect(host, 5, field=["team=shop"])
+    log.restore(backup)
+
+    assert 0 == host.collect(refill=True)
+    assert lines(1, 2, 3, 4, 5) == host.texts("team=shop")
+
+
+def test_a_refill_warns_if_the_gap_may_begin_with_lines_that_have_no_receipts(host, log, monkeypatch, capsys):
+    collect(host, 1)
+    backup = log.back_up()
+    with monkeypatch.context() as patch:  # as at a server of the previous release
+        patch.setattr(collector_handler, "_receipt", lambda *_vectors: {})
+        collect(host, 2)
+    collect(host, 3)
+    log.restore(backup)
+
+    host.collect(refill=True)
+    assert "before the collector had receipts" in capsys.readouterr().err
+
+
+def test_a_gap_is_flushed_when_it_is_found_and_when_it_is_closed(tmp_path):
+    """After a power cut, the collector would otherwise report it again, and a second refill would double its lines."""
+    with closing(State(tmp_path)) as state:
+        sent = receipts.Receipts(state)
+        state.commit()
+        sent.add({"7": 5}, {"file a": [[0, "", "query"], [9]]})
+        for change in (lambda: sent.compare({"7": 0}), lambda: sent.close_gap(sent.gaps()[0], {"8": 5})):
+            flushes = state.flushes
+            change()
+            state.commit()
+            assert state.flushes > flushes
 
 
 @pytest.mark.usefixtures("restored")

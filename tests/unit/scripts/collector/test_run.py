@@ -10,6 +10,7 @@ import pytest
 
 from scripts.client import RefusedError, UnavailableError
 from scripts.collector import run
+from scripts.collector.opening_sources import Inputs
 from scripts.collector.options import Settings
 from scripts.collector.parsing_advice import Advice
 from scripts.collector.problem_reports import Reports
@@ -252,7 +253,7 @@ def process(clock, monkeypatch, tmp_path):  # noqa: ARG001
 
     def open_inputs(_plan, _state, _reports, _stack, _cluster_id, **_):
         advice = Advice(made.state, None, None)
-        return SimpleNamespace(sources={"a": source}, listeners=[], queries={}, advice=advice, streams={})
+        return Inputs({"a": source}, [], {}, {}, advice, handover=SimpleNamespace(), streams={})
 
     def poll(**_):
         made.events.append("poll")
