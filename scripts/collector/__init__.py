@@ -11,7 +11,8 @@ So a position does not belong to a path, but to a stream. The modules that read 
 - The *label* of a stream is the path that its records get. It stays the same when the file is renamed.
 - A file is *listed* if a pattern matches its name, or the name that it had before a rotation.
 - The *neighbours* of a log are the other files in its folder and in the direct subfolders.
-- A *gap* is the end of a stream that no file contains any more. It is reported as a loss.
+- A *gap* is the end of a stream that no file contains any more. It is reported as a loss. A gap *in the log*, the
+  subject of `log_gaps`, is the opposite case: the files have lines that the log has lost.
 
 When a stream loses its file, `find_continuing_file` searches for a copy that has everything read so far, and the stream
 continues there. `new_file_decisions` then decides whether each remaining file repeats a stream or begins a new one.

@@ -1,5 +1,6 @@
 """A request of the collector is stored once, although its retry reaches a host of another release."""
 
+from collections import Counter
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 import pytest
@@ -77,7 +78,7 @@ def test_each_line_is_stored_once_through_a_rollback_an_upgrade_and_a_power_cut(
         write_and_send(delivery, post)
 
     # A restore may also lose the lines that were left out, so the receipt must cover the host's previous run.
-    assert answers[recovery - 1]["receipt"].items() <= answers[recovery]["receipt"].items()
+    assert Counter(answers[recovery - 1]["receipt"]) <= Counter(answers[recovery]["receipt"])
 
     with host.client() as client:
         stored = [message.text for message in client.read("shipped")]

@@ -114,7 +114,8 @@ def test_a_refill_brings_back_each_rotated_line_once_although_it_is_killed(host)
 
     for step in ("wait until the host", "start threefold-collect", "send again"):
         host.run(f"exec 3< <(exec threefold setup --refill --yes); grep --quiet '] {step}' <&3; kill -KILL $!")
-    host.run("while ! flock --nonblock /var/lib/threefold-collect/ true; do sleep 0.1; done")  # An orphan may refill.
+    # The last kill may have left a `collect --refill` running.
+    host.run("while grep --quiet --null-data --line-regexp -- --refill /proc/[0-9]*/cmdline; do sleep 0.1; done")
     host.run("threefold setup --refill --yes")
     assert "nothing to do" in host.run("threefold collect --refill --state /var/lib/threefold-collect")
 

@@ -1,9 +1,10 @@
 """Implements `threefold setup --refill`: after a restore, the collector sends again the lines that the backup lacks.
 
 It starts the host and the collector. A collector knows from its receipts what the log lacks, so it usually only needs
-`threefold collect --refill`. But a new machine has no receipts. For that case, each daily backup first saves the
-collector's read positions. All lines before them were acknowledged, so each backup that begins later has those lines.
-The collector is then rewound to the last positions that were saved before the restored backup.
+`threefold collect --refill`. But a new machine has no receipts, and the first host of a restored cluster cannot check
+them until a second one has started. For these cases, each daily backup first saves the collector's read positions. All
+lines before them were acknowledged, so each backup that begins later has those lines. The collector is then rewound to
+the last positions that were saved before the restored backup.
 """
 
 import json
@@ -98,11 +99,14 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
     state = machine.path(collector_service.state_folder(machine))
     present = read_positions(state)
     has_receipts = RECEIPTS_SINCE in present and 1_000 * present[RECEIPTS_SINCE] <= until_ms
-    if has_receipts:
+    starts_cluster = host.has_peers() and not backup_time and not machine.is_active(UNIT)
+    # Do not rewind twice for one restore. But an empty data folder means that the log was lost once more, perhaps with
+    # the same backup restored elsewhere.
+    is_rewound = present.get(REFILL) == refill_id and not is_wiped
+    uses_receipts = has_receipts and not starts_cluster and not is_rewound
+    if uses_receipts:
         plan.note(MAY_RETURN)
-    elif present.get(REFILL) == refill_id and not is_wiped:
-        # Do not rewind twice for one restore. But an empty data folder means that the log was lost once more, perhaps
-        # with the same backup restored elsewhere.
+    elif is_rewound:
         plan.note("the collector was already rewound for this restore, so it only continues")
     else:
         saved = _choose_positions(machine, backups, until_ms, is_new_machine=not present)
@@ -122,7 +126,7 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
     plan.add(f"start {UNIT}", partial(machine.start, UNIT))
     plan.add("wait until the host is in sync", host.wait_until_in_sync)
     plan.add("check the collector's URLs and token", partial(reconnect_collector, machine, host))
-    if has_receipts:
+    if uses_receipts:
         plan.add(f"start {collector_service.UNIT}", partial(collector_service.start, machine))
         plan.add("send again what the log lacks", partial(_fill_gaps, machine, host))
         summary = "The collector is running, and the log has its lines again."
@@ -176,7 +180,7 @@ def _choose_positions(machine: Machine, backups: list[str], until_ms: int, *, is
     if not usable:
         raise SetupError(
             f"no backup has positions of {socket.gethostname()} from before {ids.text_of_ms(until_ms)}. "
-            f"Start the host, and fill the gap by time, as in {MANUAL}"
+            f"Start all hosts, and send the missing lines with `threefold collect`, as in {MANUAL}"
         )
     return max(usable)  # They compare by their first field, the time.
 

@@ -3,6 +3,7 @@
 import gzip
 import itertools
 import json
+import shutil
 import signal
 from contextlib import closing
 
@@ -162,6 +163,27 @@ def test_an_interrupted_refill_continues_where_it_has_stopped(host, log, monkeyp
     assert 1 == len(log.warnings())
     assert 0 == host.collect(refill=True)
     assert lines(*range(20)) == host.texts()
+
+
+def test_a_refill_that_a_power_cut_has_set_back_stores_each_line_once(host, log, monkeypatch, tmp_path):
+    collect(host, *range(30))
+    log.restore(0)
+    monkeypatch.setattr(delivery, "REQUEST_BYTES", 256)
+    requests = itertools.count(1)
+
+    def cut_power(answer):
+        number = next(requests) if answer["stored"] else 0
+        if number == 2:
+            shutil.copytree(host.state, tmp_path / "on disk")
+        elif number == 4:
+            signal.raise_signal(signal.SIGTERM)
+
+    assert 1 == host.collect(refill=True, after_request=cut_power)
+    shutil.rmtree(host.state)
+    (tmp_path / "on disk").rename(host.state)
+
+    assert 0 == host.collect(refill=True)
+    assert lines(*range(30)) == host.texts()
 
 
 def test_a_gap_inside_a_table_gets_the_columns_that_its_lines_had(host, log):

@@ -182,6 +182,22 @@ def test_a_collector_with_receipts_from_before_the_backup_is_not_rewound_but_fil
     assert 1_000 == offset(installed)
 
 
+def test_the_first_host_of_a_restored_cluster_is_rewound_because_it_cannot_check_receipts_alone(installed, monkeypatch):
+    add_peer(installed)
+    with closing(State(installed.path(collector_service.STATE))) as state:
+        state.set(RECEIPTS_SINCE, 0)
+        state.finish()
+    save_positions(installed, monkeypatch, 1_000, 3_000)
+    restore(installed, 2_500)
+    installed.stopped_units.add(local_systemd_service.UNIT)
+
+    for _ in range(2):
+        run("--refill --yes")
+        installed.stopped_units.clear()
+        assert 1_000 == offset(installed)
+    assert not any("collect --refill" in command for command in installed.commands)
+
+
 def test_a_refill_names_the_command_for_the_other_hosts_before_it_waits_for_them(installed, monkeypatch):
     add_peer(installed)
     save_positions(installed, monkeypatch, 1_000)
