@@ -126,8 +126,21 @@ class Delivery:
                 self._is_refused_and_unstored = True
             raise
 
-        self._acknowledge(pending, answer)
+        if answer.get("differing") and not self._may_be_stored and self._keys.is_in_series(pending):
+            self._resend_with_another_key(pending)
+        else:
+            self._acknowledge(pending, answer)
         return True
+
+    def _resend_with_another_key(self, pending: dict[str, Any]) -> None:
+        """Give the lines of a request back to their source, because its key has already stored other lines.
+
+        That happens if a virtual machine returns to a snapshot of its memory, from which it repeats its series of keys.
+        """
+        self._keys.retire_key()
+        self._reports.doubt("a request's key was already used, as after a snapshot, so some lines may be stored twice")
+        self._sources[pending["source"]].withdraw(_batch_of(pending))
+        self._clear_pending()
 
     def _has_caught_up(self) -> bool:
         """Check, when no source has a batch, that none is still starting or refused."""

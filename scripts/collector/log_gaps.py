@@ -107,8 +107,8 @@ class GapWatch:
         state: State,
         reports: Reports,
         query: str,
-        file_queries: Mapping[str, str],
         *,
+        file_queries: Mapping[str, str],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._receipts, self._streams, self._state, self._reports = receipts, streams, state, reports

@@ -132,7 +132,9 @@ def _current_gaps(folder: Path, post: Post, query: str, reports: Reports) -> lis
             if state.folder == folder or known_ids.issuperset(gap.gap_id for gap in receipts.gaps()):
                 check.update_status(post)
                 if any(map(receipts.may_begin_earlier, receipts.gaps())):
-                    reports.warn(f"the log may also lack lines from before the collector had receipts. {_WITHOUT_RECEIPTS}")
+                    reports.warn(
+                        f"the log may also lack lines from before the collector had receipts. {_WITHOUT_RECEIPTS}"
+                    )
                 return receipts.gaps()
         if time.monotonic() > deadline_s:
             raise Error(f"the running collector has not noticed the gap within {NOTICE_S:g} s; check its output")

@@ -113,7 +113,7 @@ class RequestKeys:
     def acknowledge(self, request: dict[str, Any], answer: dict[str, Any], *, was_repeated: bool) -> None:
         """Note a server's answer to a request, which may be that of the previous run."""
         topic = _topic_of(request["query"])
-        if request["key"] == self._series.next_key(topic):
+        if self.is_in_series(request):
             self._records += answer["stored"]
             if answer["stored"]:
                 self._series.used[topic] = self._series.used.get(topic, 0) + 1
@@ -127,6 +127,10 @@ class RequestKeys:
                 self._doubt()
             self._matched[topic] = result["matched"] if result and result["unmatched"] else None
             self._state.set(_RECOVERY, self._matched)
+
+    def is_in_series(self, request: dict[str, Any]) -> bool:
+        """Check whether a request that is not acknowledged yet has a key of the series, and not a random one."""
+        return bool(request["key"] == self._series.next_key(_topic_of(request["query"])))
 
     def retire_key(self) -> None:
         """Never use the last request's key again, because something may be stored under it."""

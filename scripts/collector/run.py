@@ -80,7 +80,7 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
             state.folder, plan.flags.file_flags() if plan.flags and not general.again else {}, reports
         )
         inputs = open_inputs(plan, state, reports, stack, lambda: binding.cluster_id, token_topic=options.token_topic)
-        gaps = GapWatch(receipts, inputs.streams, state, reports, general.query(), inputs.file_queries)
+        gaps = GapWatch(receipts, inputs.streams, state, reports, general.query(), file_queries=inputs.file_queries)
         inputs.handover.on_skip = gaps.note_skipped
         sources = {**inputs.sources, "reports": reports}
         delivery = Delivery(sources, state, reports, general.query(), on_stored=gaps.note_stored)

@@ -28,6 +28,17 @@ def host(tmp_path):
                 host.running.kill()
 
 
+def append(folder, numbers):
+    """Write lines to the log of the collector in a folder, and return them."""
+    texts = [f"{folder.name} order {number} shipped" for number in numbers]
+    if folder.name == "journal":
+        write_journal(folder / "files/a.journal", *map(str.encode, texts))
+    else:
+        with (folder / "app.log").open("a") as file:
+            file.writelines(f"{text}\n" for text in texts)
+    return texts
+
+
 @needs_journal
 @pytest.mark.parametrize(("source", "names"), [("backup", list(PROGRAMS)), ("bucket", ["plain"])])
 def test_each_collector_reports_its_gap_and_its_command_fills_it_exactly(host, tmp_path, monkeypatch, source, names):
@@ -46,15 +57,7 @@ def test_each_collector_reports_its_gap_and_its_command_fills_it_exactly(host, t
             return Counter(message.text for message in client.read("shipped -@service=threefold-collect"))
 
     def write(*numbers):
-        written = Counter()
-        for name in names:
-            texts = [f"{name} order {number} shipped" for number in numbers]
-            written.update(texts)
-            if name == "journal":
-                write_journal(tmp_path / "journal/files/a.journal", *map(str.encode, texts))
-            else:
-                with (tmp_path / name / "app.log").open("a") as file:
-                    file.writelines(f"{text}\n" for text in texts)
+        written = Counter(text for name in names for text in append(tmp_path / name, numbers))
         expected.update(written)
         eventually(lambda: stored() >= written)
 

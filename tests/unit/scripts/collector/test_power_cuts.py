@@ -1,5 +1,6 @@
 """A power cut takes the last commits of the collector's state with it, and each line is still stored once."""
 
+import base64
 import json
 import os
 import random
@@ -337,6 +338,22 @@ def test_a_recovery_that_cannot_be_trusted_loses_nothing_and_warns(machine, disk
     assert {"a", "b", "c"} == set(machine.texts())
     [doubt] = machine.doubts()
     assert "stored twice" in doubt
+
+
+def test_a_machine_that_returns_to_a_snapshot_of_its_memory_loses_no_line_to_a_used_key(machine):
+    first, abandoned, second = (b'{"msg":"paid","order":%d}\n' % order for order in range(3))
+
+    def post_after_the_abandoned_future(query, body, post=machine.post):
+        machine.post = post
+        post(query, body.replace(base64.b64encode(second), base64.b64encode(abandoned)))
+        return post(query, body)
+
+    machine.start()
+    collect_each(machine, first)
+    machine.post = post_after_the_abandoned_future
+    collect_each(machine, second)
+
+    assert [0, 1, 2] == sorted(message["fields"]["order"] for message in machine.messages())
 
 
 def test_a_key_that_may_have_stored_something_is_not_used_again(machine):
