@@ -54,9 +54,3 @@ class ReadBarrier:
         if replica.phase is Phase.JOINING:
             raise RefusedError(self._address, f"logging node {self._address} was fenced meanwhile", Code.STARTING)
         return result, replica.recent_of(possibly_seen)
-
-    def with_earlier_origins(self, recent: Vector) -> Vector:
-        """Complete a read's vector, which leaves out the origins without a new record since this process started."""
-        replica = self._replicator.core.replica
-        earlier = {origin: upto for origin, upto in replica.vector.items() if origin not in replica.changed}
-        return replica.reply_vector(earlier | dict(recent))

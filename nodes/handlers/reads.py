@@ -109,7 +109,8 @@ class ReadHandler:
     async def read_keys(self, request: ReadKeys) -> KeyOwners:
         claims, recent = await self._barrier.read(request, partial(self._journal.find_keys, request.keys))
         owners = tuple((key, claims[key].message_id) for key in request.keys if key in claims)
-        return KeyOwners(owners=owners, vector=self._barrier.with_earlier_origins(recent) if owners else ())
+        vector = self._replicator.core.replica.with_earlier_origins(recent) if owners else ()
+        return KeyOwners(owners=owners, vector=vector)
 
     async def read_since(self, request: ReadSince) -> Arrived:
         """Return the matching messages that arrived after a client's position, and the position to resume from."""
