@@ -26,6 +26,7 @@ def labels(folder, listing):
     "name",
     [
         "app.log.1",
+        "app.log.10",
         "app.log-20261124.gz",
         "app.1.log",
         "app-2026-11-24.log",

@@ -7,6 +7,7 @@ import duckdb
 import pytest
 
 from scripts.iceberg import exporter
+from scripts.iceberg.cluster_reader import ClusterFeed
 from scripts.iceberg.table_schema import BY_DAY, SCHEMA
 from tests.support.lake import Node, local_lake, message
 from tests.support.manual import blocks
@@ -33,6 +34,18 @@ def test_rows_have_the_names_of_queries_and_the_fields_as_sent(lake, capsys):
     exec("\n".join(line.strip() for line in said.splitlines()[2:5]), printed)  # noqa: S102
     printed["table"].catalog.close()
     assert "api" in capsys.readouterr().out
+
+
+def test_the_erasures_of_every_page_are_listed(monkeypatch):
+    monkeypatch.setattr("nodes.storage.write.erasures.PAGE_MESSAGES", 2)
+    secrets = sorted(message("secret") for _ in range(3))
+    node = Node(*secrets)
+    for secret in secrets:
+        node.remove(secret)
+
+    ((_, erased),) = ClusterFeed(node.client()).erased_by_day()
+
+    assert [secret.id for secret in secrets] == erased.to_pylist()
 
 
 @pytest.mark.slow

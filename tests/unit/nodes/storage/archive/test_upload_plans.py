@@ -70,6 +70,16 @@ async def test_an_upload_ends_before_the_first_record_that_is_unconfirmed_or_uns
     assert upload is None
 
 
+async def test_an_upload_leaves_the_unconfirmed_records_in_a_file_of_several_origins():
+    journal = await holding("blocks", sent(11, A, B), sent(12, C, D))
+    await journal.engine.sealer.seal_all()
+    assert 1 == len(journal.tables.folder.files)
+
+    _, taken = await plan(journal, {11: 2, 12: 1})
+
+    assert ids_of(A, B, C) == taken
+
+
 @pytest.mark.slow
 async def test_a_backlog_is_uploaded_in_limited_steps_the_oldest_first(monkeypatch):
     monkeypatch.setattr(upload_plans, "FAN_IN", 1)
