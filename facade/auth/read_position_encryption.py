@@ -6,12 +6,16 @@ nonce, and the tag is another HMAC.
 
 A `Position` can summarise old entries in *folds*, each with a digest. The ciphertext and its tag are disguised as a
 position with a single fold, so that clients that validate a saved position accept it.
+
+The numbers in a collector's receipts count the same records, so they are sealed too. A sealed number is again a number,
+which begins with the time. So the collector can still tell which of two is the later one.
 """
 
 import base64
 import hashlib
 import hmac
 import secrets
+import time
 from dataclasses import dataclass, field
 
 from common.errors import RequestError
@@ -20,6 +24,7 @@ from common.protocol.read_position import PREFIX, Fold, Position
 BLOCK_BYTES = 320  # a position is padded to a multiple of this; one with 12 origins and all its folds is shorter
 # The hash of a real fold has 8 bytes, so the length of the tag identifies a sealed position.
 NONCE_BYTES = TAG_BYTES = 16
+NUMBER_BYTES = 8  # A sealed number has three parts of this size: the time, the ciphertext and the tag.
 _END = b"\x80"  # separates a position from its padding
 
 
@@ -35,12 +40,17 @@ class Seal:
     key: bytes = field(default=b"", repr=False)
     is_needed: bool = False
 
+    @property
+    def hides_counts(self) -> bool:
+        """True if this client gets only sealed positions and numbers."""
+        return self.is_needed and bool(self.key)
+
     def sealed(self, position: str) -> str:
         """Encrypt a position if this client needs that, and otherwise return it unchanged.
 
         A random nonce makes the result different each time.
         """
-        if not (self.is_needed and self.key):
+        if not self.hides_counts:
             return position
 
         # Decode the position to its bytes, and append _END, so that the padding can be removed later.
@@ -79,6 +89,26 @@ class Seal:
         padded = self._crypt(nonce, content[NONCE_BYTES:])
         plain, _, _padding = padded.rpartition(_END)
         return PREFIX + base64.urlsafe_b64encode(plain).decode().rstrip("=")
+
+    def sealed_number(self, origin: int, number: int) -> int:
+        """Encrypt the number of a record in an origin if this client needs that, and otherwise return it unchanged."""
+        if not self.hides_counts:
+            return number
+        time_us = (time.time_ns() // 1_000).to_bytes(NUMBER_BYTES)
+        nonce = b"%d " % origin + time_us
+        ciphertext = self._crypt(nonce, number.to_bytes(NUMBER_BYTES))
+        return int.from_bytes(time_us + ciphertext + self._tag(nonce + ciphertext)[:NUMBER_BYTES])
+
+    def opened_number(self, origin: int, sealed: int) -> int | None:
+        """Decrypt a result of `sealed_number`. Return None unless it was sealed for this origin and with this key."""
+        if not (self.key and 0 <= sealed < 256 ** (3 * NUMBER_BYTES)):
+            return None
+        data = sealed.to_bytes(3 * NUMBER_BYTES)
+        time_us, ciphertext, tag = data[:NUMBER_BYTES], data[NUMBER_BYTES:-NUMBER_BYTES], data[-NUMBER_BYTES:]
+        nonce = b"%d " % origin + time_us
+        if not hmac.compare_digest(tag, self._tag(nonce + ciphertext)[:NUMBER_BYTES]):
+            return None
+        return int.from_bytes(self._crypt(nonce, ciphertext))
 
     def _crypt(self, nonce: bytes, data: bytes) -> bytes:
         """XOR the data with the key stream for this nonce, which both encrypts and decrypts."""

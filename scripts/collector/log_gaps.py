@@ -34,6 +34,7 @@ from .state import State, write_file
 
 CHECK_S = 10.0
 MAX_ORIGINS = 5_000  # A server accepts this many in a check. Each start of a host adds one.
+MAX_SEALED_NUMBERS = 10_000  # likewise
 QUERIES = "sent queries"  # in the state: the query strings of the ranges by their ids, and under "" the general one
 REPORTER = "gap reporter"  # in the state while the cluster's status may show a gap: the random id of that report
 
@@ -56,9 +57,19 @@ class GapCheck:
         origins = self._receipts.origins()[:MAX_ORIGINS]
         if not origins:
             return True
-        answer = self._ask(post, {"origins": list(map(int, origins))})
+        check: dict[str, Any] = {"origins": list(map(int, origins))}
+        sealed = self._receipts.sealed_numbers()
+        lost_numbers: set[int] = set()
+        for start in range(0, len(sealed) or 1, MAX_SEALED_NUMBERS):
+            if sealed:
+                check["sealed"] = sealed[start : start + MAX_SEALED_NUMBERS]
+            answer = self._ask(post, check)
+            if "held" not in answer:
+                break
+            lost_numbers.update(answer.get("lost_numbers", ()))
+
         if "held" in answer:
-            self._receipts.compare(answer["held"])
+            self._receipts.compare(answer["held"], lost_numbers)
         if "backup_age_s" in answer:
             self._receipts.note_backup(answer["backup_age_s"])
         return "held" in answer

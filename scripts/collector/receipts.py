@@ -14,7 +14,7 @@ receipt, from which the next run makes one span after a kill.
 
 import secrets
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass
 from functools import reduce
 
@@ -32,6 +32,8 @@ AGE_SHARE = 1 / 8  # A joined span covers at most this share of its age, so a ye
 # A backup copies the log within this time after it began. The margin before it allows for the response's delay.
 BEFORE_BACKUP_S, AFTER_BACKUP_S = 2.0, 10.0
 MAX_BACKUPS = 30
+# A token that is limited to topics gets encrypted numbers. They ascend with time, but only a server can judge them.
+FIRST_SEALED_NUMBER = 2**64
 # In the state: the time since which all stored lines have receipts. It is 0 if they all do, and absent if none do.
 RECEIPTS_SINCE = "receipts since"
 
@@ -97,6 +99,11 @@ class Receipts:
         spans = reversed([*self._saved, *self._recent])
         return list(dict.fromkeys(origin for span in spans for origin in span.receipt))
 
+    def sealed_numbers(self) -> list[tuple[int, int]]:
+        """The distinct pairs of an origin and a sealed number in all receipts."""
+        pairs = {pair for span in [*self._saved, *self._recent] for pair in span.receipt.items()}
+        return [(int(origin), number) for origin, number in pairs if number >= FIRST_SEALED_NUMBER]
+
     def joined_receipt(self) -> Receipt:
         """The receipt that covers all spans."""
         return reduce(joined_receipts, (span.receipt for span in [*self._saved, *self._recent]), {})
@@ -139,11 +146,17 @@ class Receipts:
             self._save_recent(sum(abs(now_s - other.until_s) > RECENT_S for other in self._recent))
             self._join_old_spans()
 
-    def compare(self, held: Mapping[str, int]) -> None:
-        """Find the gaps, given how many records of each origin the log holds. A gap ends if its lines have returned."""
+    def compare(self, held: Mapping[str, int], lost_numbers: Container[int] = ()) -> None:
+        """Find the gaps, given how many records of each origin the log holds, and which sealed numbers it lacks.
+
+        A gap ends if its lines have returned.
+        """
 
         def is_lost(span: Span) -> bool:
-            return any(held.get(origin, number) < number for origin, number in span.receipt.items())
+            return any(
+                number in lost_numbers if number >= FIRST_SEALED_NUMBER else held.get(origin, number) < number
+                for origin, number in span.receipt.items()
+            )
 
         if all(is_lost(span) == bool(span.gap_id) for span in [*self._saved, *self._recent]):
             return

@@ -251,6 +251,7 @@ def comparable(status, headers, body):
     text = f"{status} {sorted((name, value) for name, value in headers.items() if name.lower() not in varying)} {body}"
     known = {message.id for message in (*OWN, *OTHERS)}
     text = re.sub(r"p1\.[\w-]+", lambda position: f"position of {len(position[0])}", text)
+    text = re.sub(r'(?<=":)\d{50,}(?=[,}])', "sealed number", text)  # in a collector's receipt
     text = re.sub(r'"from":"[^"]*","to":"[^"]*"(?=,"approximate")', "the last day", text)
     text = re.sub(r'"from":"[^"]*"(?=,"complete")|Nothing has matched since [\w:.-]+', "the last week", text)
     text = re.sub(r'"time":"[^"]*"(?=,"until")', "when it was marked", text)

@@ -25,6 +25,7 @@ from common.rpc.client import ask
 from common.telemetry.metrics import Timing
 from common.text.plurals import counted
 from common.topics import GAPS_TOPIC
+from facade.auth.read_position_encryption import Seal
 from facade.client import replicated_objects
 from facade.client.client import Client
 from facade.ingest.protocols.collector_receipts import GapReport, ReportedGap
@@ -70,6 +71,18 @@ def held_records(client: Client, origins: Sequence[int]) -> dict[int, int] | Non
     if is_any_ready:
         return None
     raise UnavailableError(LOGGING, "no logging node is ready")
+
+
+def lost_numbers(held: Mapping[int, int], sealed: Sequence[tuple[int, int]], seal: Seal) -> list[int]:
+    """Given pairs of an origin and a sealed number, return those numbers whose records the log lacks.
+
+    A number that was sealed with another key cannot be judged, and is left out.
+    """
+    return [
+        sealed_number
+        for origin, sealed_number in sealed
+        if origin in held and (seal.opened_number(origin, sealed_number) or 0) > held[origin]
+    ]
 
 
 def store_report(client: Client, report: GapReport, host: str, timing: Timing) -> None:

@@ -50,6 +50,7 @@ class CollectResult(Struct, frozen=True):
     lost: LostResult | UnsetType = UNSET  # if the request names lost ones, and the nodes can look for them
     receipt: Annotated[_Numbers, Meta(description="The log has the records while it holds these")] | UnsetType = UNSET
     held: Annotated[_Numbers, Meta(description="For `check`; absent if the log may be incomplete")] | UnsetType = UNSET
+    lost_numbers: Annotated[list[int], Meta(description="For `check`: its lost sealed numbers")] | UnsetType = UNSET
     backup_age_s: Annotated[float, Meta(description="Seconds since the last backup began")] | UnsetType = UNSET
     is_reported: Annotated[bool, Meta(description="For `check`: the status has its report")] | UnsetType = UNSET
 
@@ -123,9 +124,9 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
         stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET, topic, lost
     )
     if lost_lines and lost_lines.has_left_out_lines:  # The lost requests may have stored them in any origin.
-        result = structs.replace(result, receipt=_receipt((), services.client.session.vector))
+        result = structs.replace(result, receipt=_receipt((), services.client.session.vector, request))
     elif result.stored or (reader.results and not dropped):  # Lines that were only dropped need no receipt.
-        result = structs.replace(result, receipt=_receipt(seen_before, services.client.session.vector))
+        result = structs.replace(result, receipt=_receipt(seen_before, services.client.session.vector, request))
     if reader.check:
         result = _with_check(result, reader.check, services, request)
     if backup_ms := services.backup_ms():
@@ -134,13 +135,14 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     return partial(msgspec.json.encode, result)
 
 
-def _receipt(seen_before: Vector, seen_now: Vector) -> _Numbers:
+def _receipt(seen_before: Vector, seen_now: Vector, request: falcon.Request) -> _Numbers:
     """Return the entries of this facade's session that cover a request, given the session before and after it.
 
     New records have advanced their origins. If none has advanced, an earlier attempt has stored them in any origin.
     """
     advanced = set(seen_now).difference(seen_before)
-    return {str(origin): upto for origin, upto in sorted(advanced or seen_now)}
+    seal = request.context.seal()
+    return {str(origin): seal.sealed_number(origin, upto) for origin, upto in sorted(advanced or seen_now)}
 
 
 def _with_check(
@@ -150,7 +152,10 @@ def _with_check(
     if check.origins:
         held = collector_gaps.held_records(services.client, check.origins)
         if held is not None:
-            result = structs.replace(result, held={str(origin): upto for origin, upto in held.items()})
+            seal = request.context.seal()
+            shown = {} if seal.hides_counts else {str(origin): upto for origin, upto in held.items()}
+            lost_numbers = collector_gaps.lost_numbers(held, check.sealed, seal)
+            result = structs.replace(result, held=shown, lost_numbers=lost_numbers or UNSET)
     if check.report:
         host = str(added_fields(request).get(COLLECTOR_HOST, ""))
         collector_gaps.store_report(services.client, check.report, host, request.context.timing)

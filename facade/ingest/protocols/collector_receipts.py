@@ -3,6 +3,9 @@
 A *receipt* is the part of the log's version vector that covers the records of a request: for some origins, each of
 which is one run of a logging node, the number of a record. A log that has fewer records of such an origin has gone back
 in time, as after a restore. The collector keeps its receipts, so it can work out which lines are missing.
+
+Those numbers count the records of all topics, so a token that is limited to topics gets them *sealed*. Its collector
+cannot be told how many records the log holds. It sends its sealed numbers back, and learns which of them are lost.
 """
 
 from typing import Annotated
@@ -12,6 +15,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from common.protocol.log_message import Incarnation
 
 MAX_ORIGINS = 5_000
+MAX_SEALED_NUMBERS = 10_000
 LAST_SECOND = 2**33  # in the year 2242
 
 
@@ -34,4 +38,8 @@ class ReceiptCheck(Struct, frozen=True):
     """Asks how many records of the origins in earlier receipts the log has."""
 
     origins: Annotated[list[Incarnation], Meta(max_length=MAX_ORIGINS, description="From its receipts")] = []
+    sealed: Annotated[
+        list[tuple[Incarnation, int]],
+        Meta(max_length=MAX_SEALED_NUMBERS, description="Pairs of one of these origins and a sealed number"),
+    ] = []
     report: GapReport | UnsetType = UNSET

@@ -9,9 +9,11 @@ from contextlib import closing
 
 import pytest
 
+from facade.auth.access import Access
+from facade.auth.read_position_encryption import Seal
 from facade.ingest.api import collector_handler
 from scripts.client import Error
-from scripts.collector import delivery, find_continuing_file, receipts, refill
+from scripts.collector import delivery, find_continuing_file, log_gaps, receipts, refill
 from scripts.collector.state import State
 from tests.support.facade import MemorySystem
 from tests.support.scripts import reread_handover
@@ -100,6 +102,25 @@ def test_a_declined_gap_stays_and_is_no_longer_reported(host, log):
     assert [] == log.warnings()
     assert 0 == collect(host, 7)
     assert lines(1, 2, 5, 6, 7) == host.texts()
+
+
+def test_a_token_that_is_limited_to_topics_fills_its_gap_without_learning_a_count(host, log, monkeypatch):
+    monkeypatch.setattr(Access, "seal", lambda *_: Seal(b"key", is_needed=True))
+    monkeypatch.setattr(log_gaps, "MAX_SEALED_NUMBERS", 2)
+    answers = []
+    collect(host, 1, 2, after_request=answers.append)
+    backup = log.back_up()
+    collect(host, 3)
+    assert 0 == collect(host, 4)
+    log.restore(backup)
+
+    assert 1 == collect(host, 5, 6, after_request=answers.append)
+    assert 0 == host.collect(refill=True)
+
+    assert 0 == collect(host, 7)
+    assert lines(1, 2, 3, 4, 5, 6, 7) == host.texts()
+    assert not any(answer.get("held") for answer in answers)
+    assert min(number for answer in answers for number in answer.get("receipt", {}).values()) > 2**64
 
 
 def test_a_restore_that_has_all_lines_is_no_gap(host, log):
