@@ -170,8 +170,12 @@ class Tokens:
     @property
     def position_key(self) -> bytes:
         """The key that seals positions, as of the last `find`; empty if there is none."""
-        cluster_key = next((entry.key for entry in self._entries if entry.key), "")
-        return bytes.fromhex(self._content.position_key or cluster_key)
+        return bytes.fromhex(self._content.position_key) or self.cluster_key
+
+    @property
+    def cluster_key(self) -> bytes:
+        """The key in the log, which seals positions while the file has none; empty if there is none."""
+        return bytes.fromhex(next((entry.key for entry in self._entries if entry.key), ""))
 
     def find(self, sent: str) -> Token | None:
         """The token that a client sent; None if it is unknown. The time taken depends only on its hash."""

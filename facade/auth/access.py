@@ -174,12 +174,13 @@ class Access:
     def seal(self, topics: tuple[str, ...] | None) -> Seal:
         """Return the Seal that encrypts log positions for a client limited to `topics` (None means unlimited).
 
-        The key comes from the token file, or else from the single sign-on settings.
+        The key comes from the token file, or else from the log, or else from the single sign-on settings.
         """
-        key = self._tokens.position_key if self._tokens else b""
-        if not key and self._sso:
-            key = self._sso.position_key
-        return Seal(key or b"", is_needed=topics is not None)
+        keys = [self._tokens.position_key, self._tokens.cluster_key] if self._tokens else []
+        if self._sso:
+            keys.append(self._sso.position_key)
+        key, *earlier_keys = [key for key in keys if key] or [b""]
+        return Seal(key, is_needed=topics is not None, earlier_keys=tuple(earlier_keys))
 
     def is_allowed(self, scope: Scope | None, header: Header, topics: tuple[str, ...] | None = None) -> bool:
         """Check whether a running request is still allowed, and still for the same `topics`.

@@ -7,8 +7,8 @@ nonce, and the tag is another HMAC.
 A `Position` can summarise old entries in *folds*, each with a digest. The ciphertext and its tag are disguised as a
 position with a single fold, so that clients that validate a saved position accept it.
 
-The numbers in a collector's receipts count the same records, so they are sealed too. A sealed number is again a number,
-which begins with the time. So the collector can still tell which of two is the later one.
+The numbers in a collector's receipts count the same records, so they are sealed too. A sealed number is still an integer.
+Its highest bytes are the time of sealing, so that of two sealed numbers, the later one is the greater.
 """
 
 import base64
@@ -33,12 +33,14 @@ class Seal:
     """Converts between the positions of the nodes and those of one client.
 
     Attributes:
-        key: the `position_key` of the token file; empty if there is none, and then nothing is sealed.
+        key: the `position_key` of the token file or the log; empty if there is none, and then nothing is sealed.
         is_needed: the token of the client is limited to topics. Any other token may still present a sealed position.
+        earlier_keys: keys that may have been in use before `key` was added. They only open numbers.
     """
 
     key: bytes = field(default=b"", repr=False)
     is_needed: bool = False
+    earlier_keys: tuple[bytes, ...] = field(default=(), repr=False)
 
     @property
     def hides_counts(self) -> bool:
@@ -100,15 +102,16 @@ class Seal:
         return int.from_bytes(time_us + ciphertext + self._tag(nonce + ciphertext)[:NUMBER_BYTES])
 
     def opened_number(self, origin: int, sealed: int) -> int | None:
-        """Decrypt a result of `sealed_number`. Return None unless it was sealed for this origin and with this key."""
-        if not (self.key and 0 <= sealed < 256 ** (3 * NUMBER_BYTES)):
+        """Decrypt a result of `sealed_number`. Return None unless it was sealed for this origin with a known key."""
+        if not 0 <= sealed < 256 ** (3 * NUMBER_BYTES):
             return None
         data = sealed.to_bytes(3 * NUMBER_BYTES)
         time_us, ciphertext, tag = data[:NUMBER_BYTES], data[NUMBER_BYTES:-NUMBER_BYTES], data[-NUMBER_BYTES:]
         nonce = b"%d " % origin + time_us
-        if not hmac.compare_digest(tag, self._tag(nonce + ciphertext)[:NUMBER_BYTES]):
-            return None
-        return int.from_bytes(self._crypt(nonce, ciphertext))
+        for seal in (self, *map(Seal, self.earlier_keys)):
+            if seal.key and hmac.compare_digest(tag, seal._tag(nonce + ciphertext)[:NUMBER_BYTES]):
+                return int.from_bytes(seal._crypt(nonce, ciphertext))
+        return None
 
     def _crypt(self, nonce: bytes, data: bytes) -> bytes:
         """XOR the data with the key stream for this nonce, which both encrypts and decrypts."""

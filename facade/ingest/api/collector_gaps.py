@@ -76,13 +76,15 @@ def held_records(client: Client, origins: Sequence[int]) -> dict[int, int] | Non
 def lost_numbers(held: Mapping[int, int], sealed: Sequence[tuple[int, int]], seal: Seal) -> list[int]:
     """Given pairs of an origin and a sealed number, return those numbers whose records the log lacks.
 
-    A number that was sealed with another key cannot be judged, and is left out.
+    A number that no known key opens counts as lost. The log keeps the key with its first token, so a wipe or the
+    restore of an earlier backup removes the key together with all records for which it has sealed a receipt.
     """
-    return [
-        sealed_number
-        for origin, sealed_number in sealed
-        if origin in held and (seal.opened_number(origin, sealed_number) or 0) > held[origin]
-    ]
+    lost = []
+    for origin, sealed_number in sealed:
+        number = seal.opened_number(origin, sealed_number)
+        if origin in held and (number is None or number > held[origin]):
+            lost.append(sealed_number)
+    return lost
 
 
 def store_report(client: Client, report: GapReport, host: str, timing: Timing) -> None:

@@ -4,6 +4,8 @@ import pytest
 
 from common.errors import RequestError
 from common.protocol.read_position import Fold, Position
+from common.security import tokens
+from facade.auth.access import Access
 from facade.auth.read_position_encryption import Seal
 
 SEAL = Seal(bytes(range(32)), is_needed=True)
@@ -45,3 +47,19 @@ def test_a_plain_position_with_one_fold_is_not_taken_for_a_sealed_one():
 def test_only_a_limited_token_gets_sealed_positions():
     assert position(3, 7) == Seal(SEAL.key).sealed(position(3, 7))
     assert position(3, 7) == Seal(SEAL.key).opened(SEAL.sealed(position(3, 7)))
+
+
+def test_a_receipt_outlasts_the_addition_of_a_key_to_the_token_file():
+    """A receipt that no longer opens is reported as a gap."""
+    token = tokens.Token("web", (tokens.Scope.WRITE,), tokens.digest_of("secret"))
+
+    def seal_with(file_key):
+        known = tokens.Tokens(tokens.TokenFile(position_key=file_key))
+        known.apply([tokens.TokenEntry(token, "1", "admin", key="a" * 64)])
+        return Access(known).seal(("shop",))
+
+    before, after = seal_with(""), seal_with("b" * 64)
+
+    assert 777 == after.opened_number(5, before.sealed_number(5, 777))
+    assert before.opened_number(5, after.sealed_number(5, 777)) is None
+    assert after.opened_number(6, after.sealed_number(5, 777)) is None

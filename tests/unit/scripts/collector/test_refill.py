@@ -123,6 +123,22 @@ def test_a_token_that_is_limited_to_topics_fills_its_gap_without_learning_a_coun
     assert min(number for answer in answers for number in answer.get("receipt", {}).values()) > 2**64
 
 
+def test_a_gap_is_noticed_if_the_key_of_the_receipts_is_lost_with_the_lines(host, log, monkeypatch):
+    """The log keeps that key with its first token, which a wipe or the restore of an earlier backup removes."""
+    collect(host, 1)
+    backup = log.back_up()
+    monkeypatch.setattr(Access, "seal", lambda *_: Seal(b"lost key", is_needed=True))
+    collect(host, 2, 3)
+    log.restore(backup)
+    monkeypatch.setattr(Access, "seal", lambda *_: Seal(b"new key", is_needed=True))
+
+    assert 1 == collect(host, 4)
+    assert 0 == host.collect(refill=True)
+
+    assert 0 == collect(host, 5)
+    assert lines(1, 2, 3, 4, 5) == host.texts()
+
+
 def test_a_restore_that_has_all_lines_is_no_gap(host, log):
     collect(host, 1)
     log.restore(log.back_up())
