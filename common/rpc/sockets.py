@@ -21,7 +21,7 @@ _POLLIN, _NOBLOCK, _MORE = int(zmq.POLLIN), int(zmq.NOBLOCK), int(zmq.NOBLOCK | 
 _send = zmq.backend.Socket.send  # zmq.Socket.send wraps this in Python, for options that we do not use
 _monitor_numbers = itertools.count()
 # A peer that does not finish the handshake is disconnected after once or twice this time. A busy host with a small
-# share of a core needs seconds for it, and requests would wait in vain for a socket if each new one were closed again.
+# share of a core needs seconds for a handshake. A shorter limit would close each new socket, so no pool could grow.
 HANDSHAKE_MS = 5_000
 HEARTBEAT_MS = 1_000  # detects a lost host on an idle connection ...
 HEARTBEAT_TIMEOUT_MS = 3_000  # ... after three missed heartbeats

@@ -7,8 +7,8 @@ nonce, and the tag is another HMAC.
 A `Position` can summarise old entries in *folds*, each with a digest. The ciphertext and its tag are disguised as a
 position with a single fold, so that clients that validate a saved position accept it.
 
-The numbers in a collector's receipts count the same records, so they are sealed too. A sealed number is still an integer.
-Its highest bytes are the time of sealing, so that of two sealed numbers, the later one is the greater.
+The numbers in a collector's receipts count the same records, so they are sealed too. A sealed number is still an
+integer. Its highest bytes are the time of sealing, so that of two sealed numbers, the later one is the greater.
 """
 
 import base64

@@ -34,7 +34,7 @@ from .state import State, write_file
 
 CHECK_S = 10.0
 MAX_ORIGINS = 5_000  # A server accepts this many in a check. Each start of a host adds one.
-MAX_SEALED_NUMBERS = 10_000  # likewise
+MAX_SEALED_NUMBERS = 10_000  # A server accepts this many in a check, so further ones need further requests.
 QUERIES = "sent queries"  # in the state: the query strings of the ranges by their ids, and under "" the general one
 REPORTER = "gap reporter"  # in the state while the cluster's status may show a gap: the random id of that report
 

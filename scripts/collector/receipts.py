@@ -32,7 +32,8 @@ AGE_SHARE = 1 / 8  # A joined span covers at most this share of its age, so a ye
 # A backup copies the log within this time after it began. The margin before it allows for the response's delay.
 BEFORE_BACKUP_S, AFTER_BACKUP_S = 2.0, 10.0
 MAX_BACKUPS = 30
-# A token that is limited to topics gets encrypted numbers. They ascend with time, but only a server can judge them.
+# A token that is limited to topics gets encrypted (*sealed*) numbers, which are greater than any plain one. A later one
+# is greater than an earlier one, but only a server can tell whether the log has their records.
 FIRST_SEALED_NUMBER = 2**64
 # In the state: the time since which all stored lines have receipts. It is 0 if they all do, and absent if none do.
 RECEIPTS_SINCE = "receipts since"

@@ -35,7 +35,7 @@ class GapReport(Struct, frozen=True):
 
 
 class ReceiptCheck(Struct, frozen=True):
-    """Asks how many records of the origins in earlier receipts the log has."""
+    """Asks how many records of the origins in earlier receipts the log has, and which sealed numbers it lacks."""
 
     origins: Annotated[list[Incarnation], Meta(max_length=MAX_ORIGINS, description="From its receipts")] = []
     sealed: Annotated[
