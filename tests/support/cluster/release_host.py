@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import subprocess
 import sys
 from contextlib import closing
@@ -9,6 +10,7 @@ from sqlite3 import connect
 
 import urllib3
 
+from common import hostport
 from scripts.client import Client
 from scripts.launcher.free_ports import free_addresses
 from tests.support.commands import threefold
@@ -34,7 +36,9 @@ class Host:
 
     def __init__(self, folder, receiver):
         self.folder, self.receiver, self.running = folder, receiver, None
-        self.address, self.data = free_addresses(1)[0], folder / "data"
+        # `serve` also listens at some ports above this one, which are free only at an address of its own.
+        port = hostport.split(free_addresses(1)[0])[1]
+        self.address, self.data = f"127.{random.randrange(1, 255)}.{random.randrange(255)}.1:{port}", folder / "data"
         (folder / "config.toml").write_text(CONFIG.format(url=receiver.url))
         self._environ = {"THREEFOLD_CONFIG": str(folder / "config.toml"), "XDG_STATE_HOME": str(folder / "state")}
         self.token = self.run("keys", "init", folder / "secrets").strip()
