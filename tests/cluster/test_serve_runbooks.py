@@ -1,6 +1,5 @@
 """Runs the runbooks for `threefold serve` as the pages show them, from a wheel, on hosts in network namespaces."""
 
-import base64
 import contextlib
 import json
 import os
@@ -30,7 +29,6 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.needs("ip", "nft", "root", "mount", "sqlite3")
 
 DATA = "--data disk"  # in the home folder of a host, for the /var/lib/threefold of the pages
-OTHER_BYTES = 12_000_000  # what another program has on the small disk, so that the log fills it sooner
 SETTINGS = '[storage]\nengine = "embedded"\n'
 
 
@@ -149,11 +147,6 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     assert ["kept"] == hosts.read(2)
 
 
-def noise(size_bytes):
-    """A text that takes this much space even when it is sealed, and only a third more before."""
-    return base64.b64encode(os.urandom(size_bytes)).decode()
-
-
 def import_old_messages(hosts):
     """Store 12 MB, which is more than the disk's headroom, and return their ids. Only a part fits in unsealed."""
     old = [ids.first_id(ids.now_ms() - 3_600_000 + number) for number in range(2_000)]
@@ -200,7 +193,6 @@ def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way
     archive = f'[archive]\nurl = "{(hosts.home(1) / "bucket").as_uri()}"\n' if setting == "local_gb" else ""
     (hosts.home(1) / "bucket").mkdir()
     configure(hosts, archive)
-    (disk / "other").write_bytes(bytes(OTHER_BYTES))
     hosts.start(1, line).wait_for("ready")
     first_s = time.time() - 7_200  # The times are spread, because retention spares the newest minute.
     eventually(lambda: call(address, "POST", "/v1/ingest", [{"msg": "the first", "time": first_s}])[0] == 200)
@@ -209,7 +201,8 @@ def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way
 
     def is_refused():
         nonlocal stored
-        batch = [{"msg": noise(10_000), "user": f"u{number}", "time": first_s + 2 * stored} for number in range(30)]
+        time_s = first_s + stored / 3
+        batch = [{"msg": os.urandom(5_000).hex(), "user": f"u{number}", "time": time_s} for number in range(40)]
         began_s = time.monotonic()
         status, answer = call(address, "POST", "/v1/ingest", batch)
         free_bytes.append(shutil.disk_usage(disk).free)
@@ -257,8 +250,8 @@ def test_a_host_leaves_room_while_another_one_stores_the_posts_and_catches_up_la
         hosts.start(number, f"threefold serve --host 10.0.0.{number} --peers 10.0.0.1,10.0.0.2 {DATA}")
     wait_until_in_sync(*facades)
 
-    for _ in range(36):  # 36 MB, which is more than the reserve has left
-        batch = [{"msg": noise(40_000)} for _ in range(25)]
+    for _ in range(40):  # 40 MB, even when they are sealed
+        batch = [{"msg": os.urandom(10_000).hex()} for _ in range(100)]
         eventually(lambda: call(facades[0], "POST", "/v1/ingest", batch)[0] == 200)  # noqa: B023
         assert shutil.disk_usage(disk).free > 0
     eventually(lambda: "retention_gb" in str(status_of(facades[1])))
