@@ -22,11 +22,9 @@ from pathlib import Path
 
 import click
 
-from common import hostport
-from scripts.launcher.free_ports import free_addresses
 from tests.support.cgroups import ControlGroup
 from tests.support.receiver import Receiver
-from tests.support.served import Foreground
+from tests.support.served import Foreground, free_serve_address
 from tests.support.waiting import eventually
 
 BATCH_RECORDS, SENDERS = 5_000, 2
@@ -163,8 +161,7 @@ def run(folder, *, cores, memory_mb, records, checkout=None, options=()):
         group = stack.enter_context(ControlGroup(cores=cores, memory_mb=memory_mb))
         config = folder / "config.toml"
         config.write_text(f'[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n')
-        port = hostport.split(free_addresses(1)[0])[1]
-        address = f"127.{random.randrange(1, 255)}.{random.randrange(255)}.1:{port}"  # so all its ports are free
+        address = free_serve_address()
         command = [sys.executable, "-m", "scripts.cli", "serve", "--host", address, "--config", config]
         host = Foreground(
             [*command, "--data", folder / "data", *options],

@@ -201,7 +201,7 @@ def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way
 
     def is_refused():
         nonlocal stored
-        time_s = first_s + stored / 3
+        time_s = first_s + stored / 3  # A minute then holds less than the lower limit that is set below.
         batch = [{"msg": os.urandom(5_000).hex(), "user": f"u{number}", "time": time_s} for number in range(40)]
         began_s = time.monotonic()
         status, answer = call(address, "POST", "/v1/ingest", batch)

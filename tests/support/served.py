@@ -1,16 +1,19 @@
 """Commands such as `threefold serve` in the foreground, as a user's terminals would run them."""
 
 import json
+import random
 import subprocess
 from contextlib import closing, suppress
 
 import psutil
 
+from common import hostport
 from common.errors import PeerError
 from common.protocol.requests_and_replies import Ping
 from common.rpc.client import SingleTransport
 from scripts.client import Client, Error
 from scripts.launcher.background_processes import gone, tree
+from scripts.launcher.free_ports import free_addresses
 from tests.support.forking import templates
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.waiting import eventually
@@ -63,6 +66,12 @@ class Foreground:
         with suppress(psutil.NoSuchProcess):
             return tree(psutil.Process(templates.fork_of(self.process.pid))) if self.process.poll() is None else []
         return []
+
+
+def free_serve_address():
+    """An address for `serve --host`. It has a loopback IP of its own, because `serve` also needs some higher ports."""
+    port = hostport.split(free_addresses(1)[0])[1]
+    return f"127.{random.randrange(1, 255)}.{random.randrange(255)}.1:{port}"
 
 
 def answers_without_key(address):

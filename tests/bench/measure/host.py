@@ -1,7 +1,6 @@
 """A real `threefold serve` that is measured, and the settings of a run."""
 
 import os
-import random
 import re
 import sys
 import threading
@@ -13,14 +12,12 @@ from pathlib import Path
 import psutil
 import urllib3
 
-from common import hostport
 from nodes.storage.maintenance.seal.sealer import TICK_S
 from nodes.storage.maintenance.seal.unsealed_backlog import MANY, PAUSE_S
 from scripts.client import Client
 from scripts.launcher.background_processes import end
-from scripts.launcher.free_ports import free_addresses
 from tests.bench.measure.usage import Stopwatch
-from tests.support.served import Foreground
+from tests.support.served import Foreground, free_serve_address
 
 PUSH, POST = "/loki/api/v1/push", "/v1/messages"
 THREEFOLD = (sys.executable, "-m", "scripts.cli")
@@ -96,8 +93,7 @@ class MeasuredHost:
         self._folder.mkdir()
         self._served = None
         self._pool = urllib3.PoolManager(retries=False, timeout=REQUEST_S, maxsize=SENDERS)
-        port = hostport.split(free_addresses(1)[0])[1]
-        self.address = f"127.{random.randrange(1, 255)}.{random.randrange(255)}.1:{port}"  # so all its ports are free
+        self.address = free_serve_address()
         self.url = f"http://{self.address}"
         self._secrets = self._folder / "secrets" if has_secrets else None
         self._token = ""

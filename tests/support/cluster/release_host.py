@@ -2,7 +2,6 @@
 
 import json
 import os
-import random
 import subprocess
 import sys
 from contextlib import closing
@@ -10,13 +9,11 @@ from sqlite3 import connect
 
 import urllib3
 
-from common import hostport
 from scripts.client import Client
-from scripts.launcher.free_ports import free_addresses
 from tests.support.commands import threefold
 from tests.support.forking import templates
 from tests.support.history import WAIT_S
-from tests.support.served import Foreground, wait_until_in_sync
+from tests.support.served import Foreground, free_serve_address, wait_until_in_sync
 
 CONFIG = """
 [storage]
@@ -36,9 +33,7 @@ class Host:
 
     def __init__(self, folder, receiver):
         self.folder, self.receiver, self.running = folder, receiver, None
-        # `serve` also listens at some ports above this one, which are free only at an address of its own.
-        port = hostport.split(free_addresses(1)[0])[1]
-        self.address, self.data = f"127.{random.randrange(1, 255)}.{random.randrange(255)}.1:{port}", folder / "data"
+        self.address, self.data = free_serve_address(), folder / "data"
         (folder / "config.toml").write_text(CONFIG.format(url=receiver.url))
         self._environ = {"THREEFOLD_CONFIG": str(folder / "config.toml"), "XDG_STATE_HOME": str(folder / "state")}
         self.token = self.run("keys", "init", folder / "secrets").strip()
