@@ -144,11 +144,12 @@ class GapWatch:
         ranges = sent_ranges.ranges_of(request, answer["chunks"], self._streams, query_id)
         if not ranges:
             return
-        self._receipts.add(receipt, ranges)
+        has_new_origin = bool(receipt and self._origins and not self._origins.issuperset(receipt))
+        self._receipts.add(receipt, ranges, may_follow_restore=has_new_origin)
         if "backup_age_s" in answer:
             self._receipts.note_backup(answer["backup_age_s"])
 
-        if receipt and self._origins and not self._origins.issuperset(receipt):
+        if has_new_origin:
             self._due_s, self._is_settled = self._clock(), False
             # A restore may have cut the series of keys, so a recovery from before it would not find the later requests.
             self._state.flush_next_commit()
@@ -159,7 +160,7 @@ class GapWatch:
     def note_skipped(self, stream: Stream, end: int, receipt: Receipt) -> None:
         """Keep the receipt of a run with `--again` for the lines up to `end`, before the stream skips them."""
         query_id = self._query_id(self._file_queries.get(stream.pattern) or self._queries[""], "")
-        self._receipts.add(receipt, sent_ranges.range_of_file(stream, end, query_id))
+        self._receipts.add(receipt, sent_ranges.range_of_file(stream, end, query_id), may_follow_restore=True)
         self._due_s, self._is_settled = self._clock(), False  # The log may have been restored since that run.
 
     def check_if_due(self, post: Post, *, is_last_chance: bool = False) -> None:

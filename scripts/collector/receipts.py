@@ -33,7 +33,8 @@ AGE_SHARE = 1 / 8  # A joined span covers at most this share of its age, so a ye
 BEFORE_BACKUP_S, AFTER_BACKUP_S = 2.0, 10.0
 MAX_BACKUPS = 30
 # A token that is limited to topics gets encrypted (*sealed*) numbers, which are greater than any plain one. A later one
-# is greater than an earlier one, but only a server can tell whether the log has their records.
+# is greater than an earlier one, but only a server can tell whether the log has their records. After a restore, a later
+# number can stand for fewer records, so a span that may follow a restore is not joined to earlier ones before a check.
 FIRST_SEALED_NUMBER = 2**64
 # In the state: the time since which all stored lines have receipts. It is 0 if they all do, and absent if none do.
 RECEIPTS_SINCE = "receipts since"
@@ -50,6 +51,7 @@ class Span:
     Attributes:
         number: orders the spans.
         gap_id: random if the log lacks some of its lines, and otherwise "".
+        may_follow_restore: a node has started just before it, and no comparison with the log has succeeded since.
     """
 
     number: int
@@ -58,6 +60,7 @@ class Span:
     receipt: Receipt
     ranges: Ranges
     gap_id: str = ""
+    may_follow_restore: bool = False
 
     def extend(self, later: "Span") -> None:
         self.from_s, self.until_s = min(self.from_s, later.from_s), max(self.until_s, later.until_s)
@@ -125,7 +128,7 @@ class Receipts:
         earlier_spans = [span for span in self._saved if span.number < gap.number]
         return self.since_s != 0 and all(span.until_s < self.since_s for span in earlier_spans)
 
-    def add(self, receipt: Receipt | None, ranges: Ranges) -> None:
+    def add(self, receipt: Receipt | None, ranges: Ranges, *, may_follow_restore: bool = False) -> None:
         """Note what a request has stored. `receipt` is None if the server has given none."""
         now_s = self._now()
         if not receipt or self.since_s is None:
@@ -133,8 +136,11 @@ class Receipts:
             self._state.set(RECEIPTS_SINCE, self.since_s)
         if not receipt:
             return
-        span = Span(self._next_number(), now_s, now_s, receipt, ranges)
+        span = Span(self._next_number(), now_s, now_s, receipt, ranges, may_follow_restore=may_follow_restore)
         self._recent.append(span)
+        if may_follow_restore:
+            self._save_recent(len(self._recent))  # Otherwise, a kill would join it to the spans before it.
+            return
         self._save_summary(span)
 
         self._group_ranges += len(ranges)
@@ -159,6 +165,10 @@ class Receipts:
                 for origin, number in span.receipt.items()
             )
 
+        for span in self._saved:
+            if span.may_follow_restore:
+                span.may_follow_restore = False
+                self._save(span)
         if all(is_lost(span) == bool(span.gap_id) for span in [*self._saved, *self._recent]):
             return
         self._save_recent(len(self._recent))
@@ -250,7 +260,7 @@ class Receipts:
                 earlier = span
 
     def _may_join(self, earlier: Span, later: Span, age_s: float) -> bool:
-        if earlier.gap_id or later.gap_id or age_s < RECENT_S:
+        if earlier.gap_id or later.gap_id or later.may_follow_restore or age_s < RECENT_S:
             return False
         return later.until_s - earlier.from_s <= AGE_SHARE * age_s and not self._meet_backup(earlier, later)
 

@@ -3,6 +3,7 @@
 import gzip
 import itertools
 import json
+import math
 import shutil
 import signal
 from contextlib import closing
@@ -11,7 +12,7 @@ import pytest
 
 from facade.auth.access import Access
 from facade.auth.read_position_encryption import Seal
-from facade.ingest.api import collector_handler
+from facade.ingest.api import collector_gaps, collector_handler
 from scripts.client import Error
 from scripts.collector import delivery, find_continuing_file, log_gaps, receipts, refill
 from scripts.collector.state import State
@@ -121,6 +122,35 @@ def test_a_token_that_is_limited_to_topics_fills_its_gap_without_learning_a_coun
     assert lines(1, 2, 3, 4, 5, 6, 7) == host.texts()
     assert not any(answer.get("held") for answer in answers)
     assert min(number for answer in answers for number in answer.get("receipt", {}).values()) > 2**64
+
+
+@pytest.mark.parametrize("recent_s", [600, 0], ids=["killed", "for a long time"])
+def test_a_limited_token_notices_its_gap_after_it_has_sent_to_a_log_that_could_not_be_checked(
+    host, log, monkeypatch, recent_s
+):
+    """A facade that has just started names all origins in its receipt, and so also those that were cut short."""
+    monkeypatch.setattr(Access, "seal", lambda *_: Seal(b"key", is_needed=True))
+    monkeypatch.setattr(delivery, "REQUEST_BYTES", 256)
+    collect(host, 0)
+    backup = log.back_up()
+    requests = itertools.count(1)
+
+    def restore_after_the_second_request(answer):
+        if answer["stored"] and next(requests) == 2:
+            log.restore(backup)
+
+    with monkeypatch.context() as patch:
+        receipt = collector_handler._receipt
+        patch.setattr(collector_handler, "_receipt", lambda _before, now, request: receipt((), now, request))
+        patch.setattr(collector_gaps, "held_records", lambda *_: None)
+        patch.setattr(receipts.Receipts, "finish", lambda _receipts: None)
+        patch.setattr(receipts, "RECENT_S", recent_s)
+        patch.setattr(receipts, "AGE_SHARE", math.inf)
+        collect(host, *range(1, 30), after_request=restore_after_the_second_request)
+
+    assert 1 == collect(host, 30)
+    assert 0 == host.collect(refill=True)
+    assert set(lines(*range(31))) == set(host.texts())
 
 
 def test_a_gap_is_noticed_if_the_key_of_the_receipts_is_lost_with_the_lines(host, log, monkeypatch):
