@@ -119,13 +119,18 @@ class ObjectTable(Generic[EntryType]):
 class CompactedTopic:
     """Follows an internal topic, appends to it and compacts it. A method that raises UnavailableError may be repeated.
 
+    It can follow further topics, `also_reads`, with the same position. It never writes to those.
+
     Attributes:
         written: the number of messages that it has stored.
     """
 
-    def __init__(self, topic: str, client: LogClient, now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, topic: str, client: LogClient, now_ms: Callable[[], int], *, also_reads: Sequence[str] = ()
+    ) -> None:
         self.written = 0
         self._topic, self._client, self._now_ms = topic, client, now_ms
+        self._read_topics = (topic, *also_reads)
         self._position = BEGINNING
         self._newest_ms = 0  # the highest time in an id that was read or made
         self._read_bytes = 0  # since the last compaction
@@ -139,7 +144,7 @@ class CompactedTopic:
     async def read(self, on_page: Callable[[Sequence[str]], None]) -> None:
         """Read to the end of the topic, and pass on the new texts page by page."""
         while True:
-            request = ReadSince(position=self._position, limit=PAGE_MESSAGES, topics=(self._topic,))
+            request = ReadSince(position=self._position, limit=PAGE_MESSAGES, topics=self._read_topics)
             page = await self._client.ask(request, Arrived)
             on_page(texts := [message.msg for message in page.entries])
             self._newest_ms = max([self._newest_ms, *(ids.time_ms(message.id) for message in page.entries)])

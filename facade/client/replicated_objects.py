@@ -28,6 +28,7 @@ from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.cluster_connection import run
 from facade.client.followed_topics import FollowedTopics
+from facade.client.write_outcomes import acknowledged
 
 log = structlog.get_logger()
 
@@ -71,16 +72,18 @@ def read(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> dict[st
     return _followed(kind).read(client, timing).entries.copy()
 
 
-def write(
-    client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing: Timing, *, compacts: bool = True
-) -> None:
-    """Store an entry, and compact its topic if that is due. Raises TooLargeError if it does not fit a message.
-
-    A request with many entries turns `compacts` off, and calls `compact_after_write` once.
-    """
-    _append_text(client, kind.topic, entry.name, kind.encode(entry), timing)
-    if compacts and kind.writers_compact:
+def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing: Timing) -> None:
+    """Store an entry, and compact its topic if that is due. Raises TooLargeError if it does not fit a message."""
+    client.append(_message(kind.topic, entry.name, kind.encode(entry)), timing)
+    if kind.writers_compact:
         compact_after_write(client, kind, timing)
+
+
+def write_together(client: Client, entries: Iterable[tuple[ObjectKind[EntryType], EntryType]], timing: Timing) -> None:
+    """Store a few entries with one request, in their order. The caller must see to `compact_after_write`."""
+    messages = [_message(kind.topic, entry.name, kind.encode(entry)) for kind, entry in entries]
+    for outcome in client.outcomes_of(messages, timing, fresh=True):
+        acknowledged(outcome)
 
 
 @contextmanager
@@ -120,7 +123,7 @@ def compact(client: Client, kind: ObjectKind[EntryType]) -> None:
 
 def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) -> None:
     """Store an entry that is not an object, such as the mute of a group. Raises TooLargeError like `write`."""
-    _append_text(client, topic, entry.name, msgspec.json.encode(entry).decode(), timing)
+    client.append(_message(topic, entry.name, msgspec.json.encode(entry).decode()), timing)
 
 
 @cache
@@ -128,7 +131,7 @@ def _followed(kind: ObjectKind[EntryType]) -> FollowedTopics[FollowedTable[Entry
     return FollowedTopics((kind.topic,), partial(FollowedTable, kind))
 
 
-def _append_text(client: Client, topic: str, name: str, text: str, timing: Timing) -> None:
+def _message(topic: str, name: str, text: str) -> Message:
     if len(text.encode()) > MESSAGE_BYTES:
         raise TooLargeError(f"{name} takes over {MESSAGE_BYTES:,} bytes, which is the limit")
-    client.append(Message(ids.new_id(), text, topic=topic), timing)
+    return Message(ids.new_id(), text, topic=topic)

@@ -4,7 +4,8 @@ A mark is a person's decision to ignore or to resolve a kind. It applies to one 
 *narrow* mark also has an environment, excepted kinds, or the releases that do not bring its kind back.
 
 A process that does not know a member of a mark skips it. If it would then hide too much, the mark is stored in a topic
-that such a process neither reads nor compacts; see `store_of`.
+that such a process neither reads nor compacts; see `store_of`. So there are several topics, the *stores*, and one rule
+merges them: the latest version of a mark wins, even if it is a removal; see `latest_entries`.
 """
 
 import hashlib
@@ -167,6 +168,10 @@ class MarkEntry(Struct, frozen=True, omit_defaults=True, tag="mark"):
     undoes: str = ""
     changed_as: str = ""
 
+    def for_other_stores(self) -> "MarkEntry":
+        """Return the removal that goes with this entry into the stores that do not hold its mark."""
+        return MarkEntry(self.name, self.version, None) if self.mark else self
+
     def ended_by_surge(self, surged_ms: int) -> "MarkEntry":
         """Return the next entry. Its version is only just above this one, so a user's concurrent change wins."""
         mark = self.mark and replace(self.mark, surged_ms=surged_ms)
@@ -195,18 +200,27 @@ def environment_key(environment: str | None) -> str:
     return folded((environment or "")[:VALUE_CHARACTERS])
 
 
+def latest_entries(entries: Iterable[MarkEntry]) -> dict[str, MarkEntry]:
+    """Merge the entries of all stores, and return the latest for each id, which may be a removal.
+
+    A mark has the same version as the removals that were written with it to the other stores, and outranks those.
+    """
+    latest: dict[str, MarkEntry] = {}
+    for entry in entries:
+        rival = latest.get(entry.name)
+        if rival is None or entry.version > rival.version or (entry.version == rival.version and entry.mark):
+            latest[entry.name] = entry
+    return latest
+
+
 def marks_in_force(entries: Iterable[MarkEntry], topics: Topics, now_ms: int) -> list[StoredMark]:
-    """Return the current marks, which are people's decisions to ignore or resolve an error, from the stored entries.
+    """Return the current marks, from the oldest change to the latest, given the entries of all stores.
 
     Removed and expired marks are left out, and so are those outside `topics`. If `topics` is None, all topics count.
     """
-    marks = {}
-    # The same mark may be in several topics. Sorting lets its later version overwrite the earlier one.
-    for entry in sorted(entries, key=lambda entry: entry.version):
-        mark = entry.mark  # None if it was removed
-        if mark and not mark.has_expired(now_ms):
-            marks[entry.name] = mark
-    return [mark for mark in marks.values() if topics is None or stored_name(mark.scope.topic) in topics]
+    latest = sorted(latest_entries(entries).values(), key=lambda entry: entry.version)
+    marks = (entry.mark for entry in latest if entry.mark and not entry.mark.has_expired(now_ms))
+    return [mark for mark in marks if topics is None or stored_name(mark.scope.topic) in topics]
 
 
 class MarkIndex:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cached_property
 
+import structlog
 from msgspec.structs import replace
 
 from common import ids
@@ -20,16 +21,19 @@ from common.error_tracking.marks.mark_storage import (
     MarkEntry,
     MarkScope,
     StoredMark,
+    latest_entries,
     marks_in_force,
     store_of,
 )
-from common.errors import MissingError, PreconditionError, RequestError
+from common.errors import MissingError, PreconditionError, RequestError, ServiceError
 from common.protocol.log_message import MESSAGE_BYTES
 from common.telemetry.metrics import Timing
 from common.topics import Topics, stored_name
 from facade.client import replicated_objects
 from facade.client.client import Client
 from facade.error_tracking.marks.lookup import MARK_TABLES, MarkTables
+
+log = structlog.get_logger()
 
 MOST_MARKS = 10_000  # A cluster has at most this many, because one response lists them all.
 VERSION_CHARACTERS = 8  # A change has this many from the end of its version, where they are random.
@@ -43,8 +47,10 @@ def changing_marks(client: Client, timing: Timing) -> Iterator["MarkChanges"]:
     with replicated_objects.exclusively(client):
         changes = MarkChanges(client, timing)
         yield changes
-    for store in changes.written_stores:
-        replicated_objects.compact_after_write(client, store, timing, changes.before.tables.by_topic[store.topic])
+        may_compact = changes.prepare_compaction()
+    if may_compact:
+        for store in MARK_STORES:
+            replicated_objects.compact_after_write(client, store, timing, changes.before.tables.by_topic[store.topic])
 
 
 def described(mark: StoredMark) -> str:
@@ -83,7 +89,8 @@ class MarksInForce:
 
     def all_ids(self) -> set[str]:
         entries = (entry for entries in self.entries.values() for entry in entries.values())
-        return {entry.name for entry in entries if entry.mark and not entry.mark.has_expired(self._now_ms)}
+        latest = latest_entries(entries).values()
+        return {entry.name for entry in latest if entry.mark and not entry.mark.has_expired(self._now_ms)}
 
     def ignores_on(self, scope: MarkScope, kind: str) -> list[StoredMark]:
         """Return the ignores on a kind or its ancestors in a scope, whatever their environments and limits."""
@@ -106,10 +113,6 @@ class MarkChanges:
         self._entries = {store: ChainMap(self._written[store], self.before.entries[store]) for store in MARK_STORES}
         self._is_in_force: dict[str, bool] = {}  # by id, for the marks that this request has changed
         self.undoable: dict[str, str] = {}
-
-    @property
-    def written_stores(self) -> list[ObjectKind[MarkEntry]]:
-        return [store for store, entries in self._written.items() if entries]
 
     def require_room(self, mark_ids: set[str]) -> None:
         """Raise RequestError if these marks would take the cluster over its limit."""
@@ -158,6 +161,29 @@ class MarkChanges:
         self._write(MarkEntry(entry.name, next_version(entry), entry.replaced, undoes=change))
         return entry.replaced
 
+    def prepare_compaction(self) -> bool:
+        """Return True if this request should compact the stores, after making that safe.
+
+        An earlier release wrote a change only to the stores in which it saw the mark, so another store may still have
+        an older version. That must be removed first, or it would return when a compaction drops the later entry.
+        """
+        if not self._is_in_force or not any(table.needs_compaction() for table in self.before.tables.by_topic.values()):
+            return False
+        latest = latest_entries(entry for entries in self._entries.values() for entry in entries.values())
+        outranked = [
+            (store, latest[entry.name].for_other_stores())
+            for store, entries in self._entries.items()
+            for entry in entries.values()
+            if entry.mark and entry.version < latest[entry.name].version
+        ]
+        try:
+            for removal in outranked:
+                replicated_objects.write_together(self._client, [removal], self._timing)
+        except ServiceError as error:  # The request itself has succeeded, and the next one tries again.
+            log.warning("marks were not compacted", reason=error)
+            return False
+        return True
+
     @cached_property
     def _ids_before(self) -> set[str]:
         return self.before.all_ids()
@@ -169,32 +195,24 @@ class MarkChanges:
         return topics is None or (mark is not None and stored_name(mark.scope.topic) in topics)
 
     def _latest(self, mark_id: str) -> MarkEntry | None:
-        """Return a mark's newest entry in any store. It outranks the empty ones that `_write` has made with it."""
-        entries = [entries[mark_id] for entries in self._entries.values() if mark_id in entries]
-        return max(entries, key=lambda entry: (entry.version, entry.mark is not None), default=None)
+        """Return a mark's latest entry in any store."""
+        entries = (entries[mark_id] for entries in self._entries.values() if mark_id in entries)
+        return latest_entries(entries).get(mark_id)
 
     def _write(self, entry: MarkEntry) -> None:
-        """Store an entry, and remove its mark from the other stores.
+        """Store an entry, and a removal in each store that does not get its mark.
 
-        A new mark is written first, with the highest version, so it wins even if the request fails in between.
+        Even a store that seems to lack the mark gets one, because a host beyond a network split may have put it there.
+        Then no older version outlives a compaction, and a release that reads each store by itself agrees.
         """
-        holding = [
-            store for store, entries in self._entries.items() if entry.name in entries and entries[entry.name].mark
-        ]
-        if entry.mark:
-            home = store_of(entry.mark)
-            self._append(home, entry)
-            for store in holding:
-                if store is not home:
-                    self._append(store, MarkEntry(entry.name, entry.version, None))
-        else:
-            for store in holding:
-                self._append(store, entry)
+        # The mark comes first, so that no reader has the removals without it.
+        by_store = {store_of(entry.mark): entry} if entry.mark else {}
+        for store in MARK_STORES:
+            by_store.setdefault(store, entry.for_other_stores())
+        replicated_objects.write_together(self._client, by_store.items(), self._timing)
+        for store, written in by_store.items():
+            self._written[store][entry.name] = written
         self._is_in_force[entry.name] = entry.mark is not None
-
-    def _append(self, store: ObjectKind[MarkEntry], entry: MarkEntry) -> None:
-        replicated_objects.write(self._client, store, entry, self._timing, compacts=False)
-        self._written[store][entry.name] = entry
 
 
 def _change_of(entry: MarkEntry) -> str:

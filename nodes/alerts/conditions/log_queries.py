@@ -23,11 +23,10 @@ from common.analysis.changes.find_changes import ChangeQuestion, find_changes
 from common.analysis.changes.log_queries import LogRequest
 from common.analysis.changes.report_schema import ChangeReport
 from common.client.log_client import LogClient, loop_time
-from common.client.replicated_objects import CompactedTopic, ObjectTable
 from common.error_tracking.known_kinds import FormRow, forms_plan
 from common.error_tracking.logged_copies import EVENTS, WINDOW_MS, follow_events
 from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
-from common.error_tracking.marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
+from common.error_tracking.marks.mark_storage import StoredMark, marks_in_force
 from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.log_message import NAME_CHARACTERS, Message
 from common.protocol.requests_and_replies import Page, Read
@@ -50,6 +49,7 @@ from common.query.syntax.parser import parse, parse_table
 from common.topics import Topics
 from nodes.alerts.conditions import window_prefilter
 from nodes.alerts.conditions.cooperative_yielding import SlicedWork
+from nodes.alerts.error_tracking.followed_marks import FollowedMarks
 from nodes.alerts.conditions.state import GROUPS
 from nodes.alerts.conditions.time_range_sets import Span
 from nodes.alerts.conditions.tracing_rows_to_messages import Row, TracedPlan, group_of_cells
@@ -231,21 +231,15 @@ class Tables:
     async def marks(self, topics: Topics, now_ms: int) -> list[StoredMark]:
         """Return the marks (users' decisions to ignore or resolve a kind of error) in force in these topics.
 
-        Marks are stored in internal topics. `_marks` caches a table for each of those, and every call reads only what
-        is new.
+        Every call reads only the changes that are new.
         """
         async with self._reading_marks:
-            # Start with empty tables at the first call, and again now and then, because a restore may have removed
-            # marks.
+            # Read all at the first call, and again now and then, because a restore may have removed marks.
             if loop_time() >= self._reload_marks_s:
-                self._marks = {
-                    CompactedTopic(store.topic, self._client, ids.now_ms): ObjectTable(store) for store in MARK_STORES
-                }
+                self._marks = FollowedMarks(self._client, ids.now_ms)
                 self._reload_marks_s = loop_time() + RELOAD_MARKS_S
-            for topic, table in self._marks.items():
-                await topic.read(table.add)
-            entries = (entry for table in self._marks.values() for entry in table.entries.values())
-            return marks_in_force(entries, topics, now_ms)
+            await self._marks.read()
+            return marks_in_force(self._marks.latest.values(), topics, now_ms)
 
     async def occurrences(
         self, rule: Rule, search: Search, span: Span, limits: Sequence[str] = ()

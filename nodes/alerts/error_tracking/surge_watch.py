@@ -18,7 +18,6 @@ import structlog
 from common import ids
 from common.alerts.evaluator_protocol import WATCHES, Match, Matched, MatchTally, Watch
 from common.client.log_client import LogClient, loop_time
-from common.client.replicated_objects import CompactedTopic, ObjectTable
 from common.error_tracking.error_line_definition import ERRORS
 from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import (
@@ -41,6 +40,7 @@ from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.syntax.parser import parse
 from common.topics import stored_name
 from nodes.alerts.conditions.log_queries import Tables
+from nodes.alerts.error_tracking.followed_marks import FollowedMarks
 
 log = structlog.get_logger()
 
@@ -94,8 +94,7 @@ class SurgeWatch:
         self._client = client
         self._tables = tables
         self._now_ms = now_ms
-        self._topic = CompactedTopic(LIMITED_MARKS.topic, client, now_ms)
-        self._table = ObjectTable(LIMITED_MARKS)
+        self._marks = FollowedMarks(client, now_ms)
         self._progress: dict[StoredMark, _Progress] = {}
         self._positions: dict[_SurgeSource, str] = {}
         self._retry_s: dict[_SurgeSource, float] = {}
@@ -117,14 +116,14 @@ class SurgeWatch:
 
     async def _check(self) -> None:
         self._is_behind = False
-        await self._topic.read(self._table.add)
+        await self._marks.read()
         now_ms = self._now_ms()
-        watched = [mark for mark in marks_in_force(self._table.entries.values(), None, now_ms) if mark.awaits_surge]
+        watched = [mark for mark in marks_in_force(self._marks.latest.values(), None, now_ms) if mark.awaits_surge]
         self._progress = {mark: self._progress.get(mark) or _Progress(now_ms - WEEK_MS) for mark in watched}
         marks_of = defaultdict[_SurgeSource, list[StoredMark]](list)
         for mark in watched:
             marks_of[_SurgeSource.of(mark)].append(mark)
-        self._positions = {source: self._positions.get(source, self._topic.position) for source in marks_of}
+        self._positions = {source: self._positions.get(source, self._marks.topic.position) for source in marks_of}
         self._retry_s = {source: retry_s for source, retry_s in self._retry_s.items() if retry_s > loop_time()}
 
         sources = list(marks_of)
@@ -155,7 +154,7 @@ class SurgeWatch:
         reply = await self._client.ask(Match(watches=watches), Matched)
         for (source, marks), result in zip(marks_of.items(), reply.results, strict=True):
             self._is_behind |= result.behind > 0 and result.next != self._positions[source]
-            self._positions[source] = self._topic.position if result.error else result.next
+            self._positions[source] = self._marks.topic.position if result.error else result.next
             if result.error:  # Anything may have arrived.
                 self._progress |= {mark: _Progress(self._now_ms() - WEEK_MS) for mark in marks}
             index = MarkIndex(marks)
@@ -202,11 +201,10 @@ class SurgeWatch:
 
     async def _end(self, mark: StoredMark, surged_ms: int) -> None:
         """Store that the mark has ended, unless a user has changed it meanwhile."""
-        # The topic is read from its start, because a restore may have removed the mark.
-        self._topic = CompactedTopic(LIMITED_MARKS.topic, self._client, self._now_ms)
-        self._table = ObjectTable(LIMITED_MARKS)
-        await self._topic.read(self._table.add)
-        entry = self._table.entries.get(mark.id)
+        # The marks are read from their start, because a restore may have removed this one.
+        self._marks = FollowedMarks(self._client, self._now_ms)
+        await self._marks.read()
+        entry = self._marks.latest.get(mark.id)
         if entry and entry.mark == mark:
-            await self._topic.append([LIMITED_MARKS.encode(entry.ended_by_surge(surged_ms))])
+            await self._marks.topic.append([LIMITED_MARKS.encode(entry.ended_by_surge(surged_ms))])
             log.info("an ignored error has surged", mark=mark.id)
