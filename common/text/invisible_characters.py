@@ -61,3 +61,8 @@ def escape_invisible(text: str, escape: Callable[[str], str] = _python_escape) -
     `escape` returns the sequence for one character, if it must have another syntax than Python's.
     """
     return re.sub(_PATTERN, lambda match: match["ordinary"] or escape(match[0]), text)
+
+
+def without_invisible(text: str, filler: str) -> str:
+    """Replace each invisible character by `filler`, which may be empty. Tabs and line feeds stay."""
+    return escape_invisible(text, lambda _character: filler)

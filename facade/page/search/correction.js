@@ -68,7 +68,7 @@ export function Correction({ correction: { search, offer, typed, literally }, go
   const code = (query) => html`<code><bdi>${visible(query)}</bdi></code>`;
   const button = (query, changes) => html`<button type="button" onClick=${() => go(changes)}>${code(query)}</button>`;
   if (offer) {
-    return html`<p class="notice correction" role="status" title=${offer.hint}>Did you mean ${button(offer.suggestion, changesOf(offer))}?</p>`;
+    return html`<p class="notice correction" role="status">Did you mean ${button(offer.suggestion, changesOf(offer))}? ${visible(offer.suggestion_reasons ?? "")}</p>`;
   }
   return html`<p class="notice correction ran" role="status">Showing <span>${code(search)}.</span> Search instead for ${button(typed, literally)}</p>`;
 }

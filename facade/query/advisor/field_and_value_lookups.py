@@ -164,3 +164,9 @@ class StoredLog(LogFacts):
 def range_of(parameters: query_string.Parameters) -> search_params.Query:
     """A query for the whole time range of a request, without its search and its cursor."""
     return search_params.parse({name: parameters[name] for name in ("from", "to") if name in parameters})
+
+
+def filters_beside(parameters: query_string.Parameters) -> str:
+    """Return the conditions of each `q` but the last, as a prefix for a search. Those with stages are left out."""
+    others = query_string.as_list(parameters.get("q", ""))[:-1]
+    return "".join(f"({other}) " for other in others if other.strip() and "|" not in other)

@@ -73,6 +73,11 @@ class Correction(QueryFinding):
 
 
 @dataclass(frozen=True)
+class UrlSpelling(Correction):
+    """The correction only adds the spelling that an e-mail address has in a URL."""
+
+
+@dataclass(frozen=True)
 class MissedServices(Correction):
     """Lines of some services lack the level that their format gives. The correction covers only the first service."""
 

@@ -33,6 +33,7 @@ from facade.api import query_string
 from facade.query import search_params
 from facade.query.advisor import (
     missed_match_warnings,
+    pasted_text,
     query_text_checks,
     suggestions,
     unknown_fields_and_topics,
@@ -282,6 +283,8 @@ def _with_suggestion(
     is_suspicious = (
         findings or lacks_values or services.formats.configured or query_text_checks.may_need_suggestion(*texts)
     )
+    if texts and not is_suspicious:
+        is_suspicious = pasted_text.may_apply(texts[-1], has_matches=outcome.has_matches)
     if not is_suspicious or _is_middle_page(parameters, outcome):
         return findings
 

@@ -23,7 +23,7 @@ from common.query.protocol.search import staged_of
 from common.query.records.service_and_host import FROM_FIELDS
 from common.query.syntax import parser
 from common.query.syntax.split_query_text import read_pipeline
-from facade.query.advisor import rewriting
+from facade.query.advisor import other_spellings, rewriting
 from facade.query.advisor.findings import Ambiguity, Correction, Findings, Pitfall, hint_of, members_of
 
 # A text in quotes. Its `owner` is what makes it a pattern rather than a phrase, such as ~.
@@ -122,9 +122,12 @@ def refuse_mistakes(search: Search, text: str, *, has_topics: bool) -> None:
 @functools.lru_cache(maxsize=256)
 def may_need_suggestion(*texts: str) -> bool:
     """True if a query may need a suggestion even without a finding. The caller checks for configured formats."""
-    # A query that selects a service may need the stage `format`. Letters beyond ASCII may be stored as escapes.
+    # A query that selects a service may need the stage `format`.
     return any(
-        "service" in text or not text.isascii() or excludes_source(text) or rewriting.may_need_rewrite(text)
+        "service" in text
+        or other_spellings.may_apply(text)
+        or excludes_source(text)
+        or rewriting.may_need_rewrite(text)
         for text in texts
     )
 

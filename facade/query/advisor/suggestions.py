@@ -1,8 +1,8 @@
 """Suggests a corrected query in answers and syntax errors, and decides whether a client may run it unasked.
 
-`rewriting` makes the corrections, `format_stage_suggestions` adds a `format` stage, and `json_escape_suggestions`
-escaped spellings. Checking a correction takes extra searches, so that happens only if something is already suspicious:
-the syntax, a finding, or a group without a value.
+`rewriting` makes the corrections, `format_stage_suggestions` adds a `format` stage, `other_spellings` the escaped
+forms of words, and `pasted_text` removes what was copied along with a value. Checking a correction takes extra
+searches, so that happens only if something is already suspicious: the syntax, a finding, or a group without a value.
 
 So an ordinary answer does not correct a query whose only mistake is a mistyped service, as in `@service=biling`. The
 web UI and alert rules do get that correction, because they always ask for one.
@@ -20,7 +20,7 @@ from common.query.editor.editor_outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query_string
 from facade.query import search_params
-from facade.query.advisor import format_stage_suggestions, json_escape_suggestions, query_text_checks, rewriting
+from facade.query.advisor import format_stage_suggestions, other_spellings, pasted_text, query_text_checks, rewriting
 from facade.query.advisor.field_and_value_lookups import StoredLog, range_of
 from facade.query.advisor.findings import (
     Ambiguity,
@@ -65,14 +65,12 @@ def get(services: QueryServices, request: falcon.Request, response: falcon.Respo
         reads_stages = True
         has_matches = False
 
-    # Try to rewrite the query. A valid one may instead need a `format` stage or escaped spellings.
+    # Try to rewrite the query. A valid one may instead need a `format` stage or other spellings.
     correction = _correction(services, request.params, must_end, has_matches=has_matches, reads_stages=reads_stages)
     if not correction and has_matches is None:
         correction = format_stage_suggestions.correction(
             services, request.params, must_end, has_matches=None, lacks_field=False, reads_stages=reads_stages
-        ) or json_escape_suggestions.correction(
-            services, request.params, must_end, has_matches=None, reads_stages=reads_stages
-        )
+        ) or other_spellings.correction(services, request.params, must_end, has_matches=None, reads_stages=reads_stages)
     json_body.answer(response, Advised(**members_of([correction] if correction else [])))
 
 
@@ -112,7 +110,8 @@ def for_answer(
     misses_program = has_matches is False and _misses_program(services, parameters, text, must_end)
 
     # Only a suspicion justifies the searches of a full correction.
-    if syntax_correction or is_suspicious or misses_program or lacks_values or query_text_checks.excludes_source(text):
+    is_suspicious = is_suspicious or misses_program or pasted_text.may_apply(text, has_matches=bool(has_matches))
+    if syntax_correction or is_suspicious or lacks_values or query_text_checks.excludes_source(text):
         correction = _correction(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
 
         # A correction that only groups by `@service` instead of `service` does not answer the other findings.
@@ -121,11 +120,11 @@ def for_answer(
         if correction:
             return [correction]
 
-    # There is no correction. Look for unknown names, for mistakes in the other queries, and for JSON escapes.
+    # There is no correction. Look for unknown names, for mistakes in the other queries, and for other spellings.
     if syntax_correction and not findings and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
         findings = _for_unknown_names(services, parameters, text, must_end)
     findings = findings or for_spelling(services, other_queries)
-    correction = json_escape_suggestions.correction(
+    correction = other_spellings.correction(
         services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages
     )
     return [*findings, correction] if correction else findings
@@ -224,14 +223,22 @@ def _correction(
     # The user may have pasted a piece of a log line, such as `exit code -9`, in which `-9` is read as a negation. That
     # is assumed if the text has such syntax and finds nothing, while the same text in quotes has a match.
     may_miss_itself = not has_matches and re.search(r'[=<>~()"|]|(?<!\S)-|NOT|AND|OR', text)
-    needs_quotes = may_miss_itself and not _is_phrase(text) and log.finds(phrase) and not log.finds(search)
-    if not needs_quotes and suggestion and "|" not in text and not _is_phrase(text) and text.strip():
+    may_quote = not _is_phrase(text) and not pasted_text.is_one_value(text)  # `"(4711"` would also find `(47110)`.
+    needs_quotes = may_miss_itself and may_quote and log.finds(phrase) and not log.finds(search)
+    if not needs_quotes and suggestion and "|" not in text and may_quote and text.strip():
         # The correction of a pasted piece may find nothing, as `port 80 NOT free` does.
         needs_quotes = log.finds(suggestion.query) is False and log.finds(phrase)
     if needs_quotes:
         quoted = correct(phrase) or CorrectedQuery(phrase, {}, ())
         explanations = ["Messages have this in their text, so quote it.", *quoted.explanations]
         suggestion = quoted._replace(explanations=explanations, ambiguities=ambiguities.of_quoted_pair(text.strip()))
+    else:
+        # Text from elsewhere, such as `Order #4711.`, is neither a query nor a piece of a line.
+        unwrapped = pasted_text.correction(
+            services, parameters, new_log(), suggestion, has_matches=has_matches, reads_stages=reads_stages
+        )
+        if unwrapped:
+            return unwrapped
 
     # Decide whether the client may run the suggestion unasked. One that stays ambiguous gets a warning instead.
     if not suggestion:

@@ -52,12 +52,12 @@ from facade.api.health_and_status import NO_STORE
 from facade.client.client import Client
 from facade.json_nesting import check_nesting
 from facade.query import search_params
-from facade.query.advisor import query_checks, query_text_checks
-from facade.query.advisor.findings import hint_of
+from facade.query.advisor import other_spellings, query_checks, query_text_checks
+from facade.query.advisor.findings import UrlSpelling, hint_of
 from facade.query.advisor.query_checks import SearchOutcome
 from facade.query.client.parallel_scans import DividedScan
 from facade.query.erasure import audit_records as erasure_records
-from facade.query.erasure import preview_matched_fields, url_encoded_addresses, whole_entries
+from facade.query.erasure import preview_matched_fields, whole_entries
 from facade.query.erasure.schema import (
     ErasureByIds,
     ErasureList,
@@ -129,7 +129,8 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
     matches = _find_matches(client, query, context.timing, context.must_end)
     refusals = _topic_refusals(client, tuple(matches.by_topic), context.timing)
     if body.confirm is False:
-        hint = hint_of(query_checks.for_search(services, query, SearchOutcome(bool(matches)), context.must_end))
+        findings = query_checks.for_search(services, query, SearchOutcome(bool(matches)), context.must_end)
+        hint = hint_of([finding for finding in findings if not isinstance(finding, UrlSpelling)])  # It counts those.
         response.data = msgspec.json.encode(_preview(body, services, matches, refusals, request, hint=hint))
         return
 
@@ -557,7 +558,7 @@ def _preview(
         hint=hint or UNSET,
         warning="; ".join(filter(None, (matches.warning, unfinished))) or UNSET,
         found=UNSET if matches.found == len(matches) else matches.found,
-        url_encoded=further_matches(url_encoded_addresses.widened(text, services.formats)),
+        url_encoded=further_matches(other_spellings.with_url_spellings(text, services.formats)),
         partial=further_matches(bare_numbers.with_wildcards(text)),
     )
 

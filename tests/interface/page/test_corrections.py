@@ -12,6 +12,7 @@ PASTED = ["connection not found", "db:5432", "cat y | grep key"]
 def log(module_host):
     post(module_host, {"msg": "charge failed", "fields": {"level": "error", "took": 900, "app": "payments"}})
     post(module_host, {"msg": "GET /pay", "fields": {"status": 502}}, *({"msg": text} for text in PASTED))
+    post(module_host, {"msg": "signup of ada@example.org"}, {"msg": "GET /in?email=ada%40example.org"})
     return module_host
 
 
@@ -36,6 +37,16 @@ def test_a_guess_whose_meaning_is_in_doubt_is_only_offered(strict_page, log):
         search(page, typed)
         expect(page.locator(".correction")).to_contain_text(f"Did you mean {meant}")
         expect(page.get_by_role("searchbox")).to_have_value(typed)
+
+
+def test_a_search_for_an_address_tells_of_the_urls_that_have_it(strict_page, log):
+    page = strict_page
+    page.goto(url(log))
+    search(page, "ada@example.org")
+    expect(page.locator(".correction")).to_contain_text("as in a URL")
+    expect(texts(page)).to_have_count(1)
+    page.locator(".correction").get_by_role("button").click()
+    expect(texts(page)).to_have_count(2)
 
 
 def test_a_link_runs_as_it_is_and_offers_the_suggestion(strict_page, log):

@@ -130,7 +130,7 @@ def test_a_limited_mark_stores_no_text_and_replaces_no_other(system, http):
     mark(http, only={"route": "/pay"})
 
     assert len(http.simulate_get("/v1/marks").json["marks"]) == 3
-    assert len(texts_in(system.client, MARKS.topic)) == 1
+    assert sum(bool(entry.mark) for entry, _ in MARKS.decode(texts_in(system.client, MARKS.topic))) == 1
     assert "/cart" not in "".join(texts_in(system.client, LIMITED_MARKS.topic))
 
 

@@ -296,8 +296,9 @@ def test_an_erasure_says_which_files_it_does_not_reach(log_status, kept, named):
     assert f"do not reach {named}" in ended.stderr
 
 
-def test_the_preview_prints_the_query_that_also_covers_an_address_in_urls(url, client):
+def test_a_search_and_a_preview_print_the_query_that_also_covers_an_address_in_urls(url, client):
     client.send_many([("signup of ada@example.org", {}), ("GET /in?email=ada%40example.org", {})])
+    assert "'(ada@example.org OR ada%40example.org)'" in threefold("read", "ada@example.org", FACADE_URL=url).stderr
 
     ended = threefold("erase", "--query", "ada@example.org", "--yes", FACADE_URL=url)
 

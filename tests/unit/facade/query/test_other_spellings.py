@@ -1,18 +1,18 @@
-"""The suggestion for characters that a text has as JSON escapes."""
+"""The suggestion for characters that a text has as JSON escapes, and for an address that a URL has with %40."""
 
 import json
 import math
 
 import pytest
 
-from facade.query.advisor import field_and_value_lookups, json_escape_suggestions
+from facade.query.advisor import field_and_value_lookups, other_spellings
 
 
 @pytest.fixture
 def ask(system, store, monkeypatch):
     monkeypatch.setattr(field_and_value_lookups, "CHECK_S", math.inf)
     monkeypatch.setattr(field_and_value_lookups, "PROBE_S", math.inf)
-    monkeypatch.setattr(json_escape_suggestions, "BRIEF_S", math.inf)
+    monkeypatch.setattr(other_spellings, "BRIEF_S", math.inf)
     names = ("Jo Müller", "Уфа", "😀", "Köln", "Über öl")
     escaped = [{"_msg": f"saved {json.dumps({'name': name})}"} for name in names]
     store([*escaped, {"_msg": "left Köln", "city": "Zürich"}])
@@ -81,3 +81,37 @@ def test_a_word_that_is_never_escaped_costs_one_search_for_its_spelling(ask, mon
     ask("messages", "Straße")
 
     assert [r"(Stra\u00dfe)"] == searches
+
+
+@pytest.fixture
+def checkouts(ask, store):
+    """The same as `ask`, after a shop and its access log have noted an address."""
+    access = '127.0.0.1 - - "GET /checkout?email=ada%40example.org HTTP/1.1" 500 0'
+    store([{"_msg": access}, {"_msg": "checkout of ada@example.org and bob@example.org", "email": "ada@example.org"}])
+    return ask
+
+
+@pytest.mark.parametrize("route", ["messages", "counts", "table", "suggestion"])
+@pytest.mark.parametrize("typed", ["ada@example.org", "email=ada@example.org"])
+def test_a_search_for_an_address_tells_of_its_form_in_urls_although_it_has_matches(checkouts, route, typed):
+    answer = checkouts(route, typed)
+
+    assert "%40" in answer["suggestion_reasons"]
+    assert "run_suggestion" not in answer
+    wider = checkouts("messages", answer["suggestion"])
+    assert 2 == len(wider["messages"])
+    assert "hint" not in wider
+
+
+@pytest.mark.parametrize("typed", ["bob@example.org", "ada@example.org bob", "checkout -ada@example.org"])
+def test_there_is_none_if_no_url_would_be_found(checkouts, typed):
+    assert "hint" not in checkouts("messages", typed)
+
+
+def test_a_search_says_if_it_could_not_check_the_urls(checkouts, monkeypatch):
+    monkeypatch.setattr(field_and_value_lookups, "PROBE_S", 0)
+
+    answer = checkouts("messages", "bob@example.org")
+
+    assert "not all messages were checked" in answer["hint"]
+    assert "run_suggestion" not in answer

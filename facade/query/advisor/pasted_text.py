@@ -1,0 +1,296 @@
+"""Suggests what to search for when text from a ticket, a mail or another program has been pasted.
+
+Such text has a value with something around it: punctuation, a label, or characters that cannot be seen. It has several
+*readings*, each of which leaves out more than the one before, and the first that finds a message is suggested:
+
+1. without invisible characters;
+2. also without the punctuation around each word, so that `[4711],` is `4711` and `"order": 4711` tests that field;
+3. only its *identifiers*, such as `4711` in `Your order #4711 has shipped.`
+
+No reading drops or shortens an identifier, or drops a condition that the user has typed, because lines about something
+else would pass for the answer.
+"""
+
+import functools
+import re
+import unicodedata
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from common.errors import QueryError
+from common.query import stages
+from common.query.editor.editor_outline import outline
+from common.query.syntax.parser import without_prefix
+from common.query.syntax.quoting import quoted
+from common.text.invisible_characters import without_invisible
+from facade.api import query_string
+from facade.query.advisor import other_spellings
+from facade.query.advisor.field_and_value_lookups import StoredLog, filters_beside
+from facade.query.advisor.findings import Correction
+from facade.query.advisor.rewriting import MAX_CHARACTERS, CorrectedQuery, ambiguities, quote_masking
+from facade.query.advisor.rewriting.draft_query import LogFacts
+from facade.query.handler_dependencies import QueryServices
+
+IDENTIFIER_CHARACTERS = 4  # A shorter number, such as a status, says nothing without its label.
+PORT_DIGITS = 5  # In `db:5432`, the name is not a label.
+
+_INVISIBLE = "The text has characters that are invisible, or that only look like ordinary ones."
+_PUNCTUATION = "The punctuation around a word is searched for too."
+_LABEL = "Messages have the identifier without the text around it."
+_LIST = "No message has all of these identifiers. OR finds any of them."
+
+# A value begins and ends with a letter or a digit, or with one of the signs that paths, addresses and wildcards have.
+_VALUE = re.compile(r"(?:[/@$]|\.+(?=[^\W\d]|/)|[-+](?=\d)|(?<!\*)\*(?!\*))?\w(?:.*[\w/%+])?(?:\*(?!\*))?", re.DOTALL)
+_QUOTES = "\"'`\u2018-\u201f«»"
+_PIECE = re.compile(
+    rf"""
+    (?P<syntax> (?:AND|OR)(?!\S) | (?:NOT\s+|-(?=[\w"(@])) (?:\([^()]*\)|"[^"]*"|\S)+ )
+    | (?P<condition> (?P<field> @\w+\([^()]*\) | @?\w[\w.-]*+ ) \s* (?P<operator> !?~ | != | [<>]=?(?!\S*>) | ==?(?!>) ) \s*
+        (?P<operand> (?:\([^()]*\)|"[^"]*"|\S)+ ) )
+    | [^\w\s]*? (?P<name> [^\W\d][\w.-]*+ )
+        (?P<mark> \\?[{_QUOTES}*\]]*+ \s*+ (?: :(?![/\\:]) | =>? | (?=[\#№]) ) \**+ \s*+ )
+        (?P<value> [\#№]?\s*+ (?:"[^"]*"|[^\s,{{]|,(?![{_QUOTES}\\]))++ (?<!:) ,? )
+    | (?P<word> "[^"]*"(?!\s*:) \S* | [^\s{{]+ \{{? | \{{ )
+    """,
+    re.VERBOSE,
+)
+_GROUPED_DIGITS = re.compile(r"(?<=\d)[\xa0\u2007\u2009\u200a\u202f](?=\d{3}(?!\d))")
+_DELIMITERS = re.compile(r"""[\s"`,;&|=<>()\[\]{}\\]|'(?![\w.+-]*@)""")  # o'brien@example.org is one identifier.
+# An empty answer to such a query is no sign of pasted text.
+_OTHER_LANGUAGE = re.compile(
+    r'(?i)\A(?:select|where) |\{ ?[\w.]+ ?[=!]~?"|\|[=~]|\w:[\[(<>]| (?:in ?[(\[]|like |between )'
+)
+_STAGES = re.compile(rf"\|\s*(?:{'|'.join(stages.by_keyword())})\b.*", re.DOTALL)
+
+
+class _Reading(NamedTuple):
+    """A search that a pasted text may stand for. It `is_certain` if it cannot be about anything else."""
+
+    search: str
+    explanation: str
+    is_certain: bool
+
+
+class _Piece(NamedTuple):
+    """A word of a text, or a name with its value.
+
+    Attributes:
+        term: what it is in a query, without its punctuation; "" if it has nothing else.
+        identifiers: the terms for those in it.
+        is_condition: the user has typed it as a part of a query, so every reading has it.
+        is_pasted: nobody would type it like this in a query.
+        is_certain: its punctuation cannot have been meant.
+        has_foreign_label: its identifier has a name that is not a field of the log.
+        missing_field: that name, if it was written as the test of a field.
+    """
+
+    term: str
+    identifiers: Sequence[str] = ()
+    is_condition: bool = False
+    is_pasted: bool = False
+    is_certain: bool = True
+    has_foreign_label: bool = False
+    missing_field: str = ""
+
+
+@functools.lru_cache(maxsize=256)
+def may_apply(query: str, *, has_matches: bool) -> bool:
+    """Check without the log whether a query has anything that may have been copied along with a value.
+
+    A query with matches may be a piece of a line, so it is left alone unless it is one value. `4711,` finds only the
+    lines that happen to have a comma there. But `[4711]` is how one asks for a process.
+    """
+    if len(query) > MAX_CHARACTERS:
+        return False
+    typed, _ = _split(query)
+    if has_matches:
+        return is_one_value(typed) and not typed.startswith("[")
+    return any(_readings(typed, LogFacts()))
+
+
+def is_one_value(text: str) -> bool:
+    """True for an identifier with nothing but punctuation or invisible characters around it."""
+    if len(text) > MAX_CHARACTERS or not re.search(r"[\d@]", text):
+        return False
+    value = _value_in(_visible(_GROUPED_DIGITS.sub("", text), ""))
+    is_query = text.strip().strip("()") in (value, f'"{value}"') and text.count("(") == text.count(")")
+    return _is_identifier(value) and not (is_query or _DELIMITERS.search(value) or re.match(r"-\S", text))
+
+
+def correction(
+    services: QueryServices,
+    parameters: query_string.Parameters,
+    log: StoredLog,
+    rewritten: CorrectedQuery | None,
+    *,
+    has_matches: bool | None,
+    reads_stages: bool,
+) -> Correction | None:
+    """Suggest the first reading of the last `q` that finds a message.
+
+    `rewritten` is the query's translation from another language, if it has one. That is preferred if it finds
+    something. `has_matches` is None if that is unknown, and `reads_stages` says that the route accepts tables.
+    """
+    text = query_string.as_list(parameters.get("q", ""))[-1]
+    if len(text) > MAX_CHARACTERS or (rewritten and (rewritten.parameters or _OTHER_LANGUAGE.search(text))):
+        return None
+    typed, later_stages = _split(text)
+    readings = list(_readings(typed, log))
+    if not readings:
+        return None
+
+    filters = filters_beside(parameters)
+    if has_matches is None or filters or later_stages:
+        has_matches = _is_valid(typed, services) and log.finds(typed)
+    if has_matches and not may_apply(text, has_matches=True):
+        return None
+    # `'4711'` is not translated, because `"4711"` also finds longer numbers.
+    if rewritten and not is_one_value(typed) and log.finds(_split(rewritten.query)[0]) is not False:
+        return None
+
+    for search, explanation, is_certain in readings:
+        # Only an access log may have the address.
+        wider = other_spellings.with_url_spellings(search, services.formats)
+        for candidate in dict.fromkeys((search, wider)):
+            query = f"{candidate} {later_stages}".strip()
+            if not _is_valid(query, services):
+                continue
+            # In a large log, one of the two searches may run out of time. The reading is then only offered.
+            changed_matches = f"(({candidate}) -({typed})) OR (({typed}) -({candidate}))"
+            is_found = log.finds(f"{filters}({changed_matches if has_matches else candidate})")
+            if is_found or (is_found is None and is_certain and has_matches is False):
+                outlined = outline(query, has_topics=services.has_topics, formats=services.formats)
+                is_table = outlined.table is not None if reads_stages else outlined.is_computed
+                explanations = [explanation] if is_certain else [explanation, ambiguities.WARNING]
+                may_run = is_certain and bool(is_found) and has_matches is False
+                return Correction(CorrectedQuery(query, {}, explanations, is_table), may_run)
+    return None
+
+
+def _is_valid(query: str, services: QueryServices) -> bool:
+    try:
+        outline(query, has_topics=services.has_topics, formats=services.formats)
+    except QueryError:
+        return False
+    return True
+
+
+def _split(query: str) -> tuple[str, str]:
+    """Split a query into its search and its stages. The query need not be valid."""
+    query = without_prefix(query)
+    found = _STAGES.search(quote_masking.hidden(query))
+    end = found.start() if found else len(query)
+    return query[:end].strip(" \t\r\n"), query[end:]
+
+
+def _readings(typed: str, log: LogFacts) -> Iterator[_Reading]:
+    """Yield the different readings of a search, from the most literal one."""
+    seen = {re.sub(r"(?a)\s+", " ", typed), ""}
+    # A no-break space between digits usually separates thousands. An invisible character may stand for a space.
+    visible = [_visible(_GROUPED_DIGITS.sub("", typed), ""), _visible(typed, " ")]
+    if re.search(r"\d\s+\d", visible[1]):  # A number must not fall into parts.
+        visible[1] = visible[0]
+    for text in dict.fromkeys(visible):
+        unwrapped = list(_unwrapped(text, log))
+        # The text as it is would find only the lines that happen to have its punctuation.
+        is_wrapped = any(reading.is_certain and reading.search != text for reading in unwrapped)
+        for reading in unwrapped if is_wrapped else [_Reading(text, _INVISIBLE, is_certain=True), *unwrapped]:
+            if reading.search not in seen:
+                seen.add(reading.search)
+                yield reading
+
+
+def _visible(text: str, filler: str) -> str:
+    """Replace invisible characters with `filler`, and the likes of no-break spaces and wide digits with plain ones."""
+    return " ".join(unicodedata.normalize("NFKC", without_invisible(text, filler).replace("№", "#")).split())
+
+
+def _unwrapped(text: str, log: LogFacts) -> Iterator[_Reading]:
+    """Yield a text without its punctuation, and then only its identifiers. Yield nothing for an ordinary query."""
+    if re.search(r"\(.* OR .*\)", text):  # These parentheses are syntax, so they must stay.
+        return
+    pieces = [_piece_of(match, log) for match in _PIECE.finditer(text)]
+    if not any(piece.is_pasted for piece in pieces):
+        return
+    terms = [piece.term for piece in pieces if piece.term]
+    identifiers = [identifier for piece in pieces for identifier in piece.identifiers]
+
+    # Another program's label is rarely the log's, and with it a search would miss most lines about the identifier.
+    if not any(piece.has_foreign_label for piece in pieces):
+        yield _Reading(" ".join(terms), _PUNCTUATION, is_certain=all(piece.is_certain for piece in pieces))
+    if identifiers:
+        kept = (term for piece in pieces for term in ([piece.term] if piece.is_condition else piece.identifiers))
+        missing = [f"No message has a field {piece.missing_field}." for piece in pieces if piece.missing_field]
+        yield _Reading(" ".join(kept), " ".join([*missing, _LABEL]), is_certain=False)
+    if len(identifiers) > 1 and identifiers == [word for word in map(_value_in, _DELIMITERS.split(text)) if word]:
+        yield _Reading(" OR ".join(identifiers), _LIST, is_certain=False)
+
+
+def _piece_of(match: re.Match[str], log: LogFacts) -> _Piece:
+    """Interpret a match of _PIECE, which is syntax, a name with a value, or a word."""
+    typed = match[0]
+    name = match["field"] or match["name"]
+    mark = match["operator"] or match["mark"]
+    wrapped = match["operand"] or match["value"] or ""
+    if match["syntax"] or (match["condition"] and (mark not in ("=", "==") or wrapped.startswith("("))):
+        return _Piece(typed, is_condition=True)
+    if not name:
+        return _word(typed)
+
+    value = _value_in(wrapped)
+    is_identifier = _is_identifier(value)
+    has_field = name.startswith("@") or name in ("level", "msg") or log.has_field(name)
+    is_like_place = ":" in value or len(value) <= PORT_DIGITS or not is_identifier  # `db:5432`, `app.py:17:3`
+    if not value or (is_like_place and f"{name}:{value}" in typed and not has_field):
+        return _word(typed)
+
+    is_field = has_field is not False and "#" not in wrapped
+    test = f"{name}={_term_for(value)}"
+    is_like_query = typed.startswith(name) and wrapped in (value, f'"{value}"') and (match["condition"] or mark == ":")
+    if is_like_query and (is_field or not is_identifier):
+        return _Piece(typed if match["condition"] else test, is_condition=True)
+    if is_identifier:
+        return _Piece(
+            test,
+            _word(wrapped).identifiers,
+            is_pasted=True,
+            has_foreign_label=not is_field,
+            missing_field=name if match["condition"] and not is_field else "",
+        )
+    if is_field:
+        return _Piece(test, is_pasted=True, is_condition=bool(match["condition"]))
+    return _Piece(f"{_term_for(name)} {_term_for(value)}", _word(wrapped).identifiers, is_pasted=True, is_certain=False)
+
+
+def _word(typed: str) -> _Piece:
+    """Interpret a word, a phrase, or mere punctuation."""
+    value = _value_in(typed)
+    words = [_value_in(word) for word in _DELIMITERS.split(value)]
+    identifiers = [_term_for(word) for word in words if _is_identifier(word)]
+    if typed in ("*", f'"{value}"'):
+        return _Piece(typed, identifiers, is_pasted=" #" in value)
+    if identifiers and len(words) > 1:  # as in `Order(id=4711)`
+        return _Piece(_term_for(value), identifiers, is_pasted=True, has_foreign_label=True)
+    if typed == value:
+        return _Piece(typed, identifiers)
+    # Around an ordinary word, as in `[error]` or `close()`, the punctuation may have been meant.
+    return _Piece(
+        value and _term_for(value), identifiers, is_pasted=True, is_certain=not value or _is_identifier(value)
+    )
+
+
+def _value_in(text: str) -> str:
+    """Strip the punctuation around a value, and the backslashes of JSON inside JSON."""
+    match = _VALUE.search(text)
+    return match[0] if match else ""
+
+
+def _is_identifier(value: str) -> bool:
+    """True for a value that names one thing, such as an order number, a trace id or an e-mail address."""
+    return len(value) >= IDENTIFIER_CHARACTERS and " " not in value and bool(re.search(r"\d|\w@\w", value))
+
+
+def _term_for(value: str) -> str:
+    """Write a value as a word, or in quotes if it would be read as syntax."""
+    is_plain = re.fullmatch(r'[^\s"()=~<>|\\-][^\s"()=~<>|\\]*', value) and value not in ("AND", "OR", "NOT")
+    return value if is_plain else quoted(value)
