@@ -1,7 +1,7 @@
 """Names the fields that tie together the *parts* of a log entry that is too long for one message.
 
-The first part stands for the entry: only it has a level and an HTTP status, so a long error counts once. The *later*
-parts repeat the entry's small fields, and have its normalised level in the ordinary field `level`.
+The *later* parts, which are all but the first, repeat the entry's small fields, and have its normalised level in the
+ordinary field `level`. `common.query.conditions.counting_entries` keeps them from being counted as further entries.
 """
 
 import re

@@ -20,7 +20,7 @@ def streams(entries: Iterable[StreamEntry], *, is_categorized: bool = False) -> 
     With `is_categorized`, parsed labels and structured metadata go into each entry instead of into its stream's labels.
     """
     by_stream: dict[bytes, list[bytes]] = {}  # the encoded entries, by the encoded labels of their stream
-    for message_id, line in entries:
+    for message_id, line, _ in entries:
         stream = dict(sorted(line.labels.items()))
         value: list[object] = [str(ids.time_ns(message_id)), line.text]
         if is_categorized:

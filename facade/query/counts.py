@@ -23,7 +23,6 @@ from common.errors import RequestError, UnavailableError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import NAME_CHARACTERS
 from common.protocol.requests_and_replies import PAGE_MESSAGES
-from common.query.conditions.searching_later_parts import for_counting
 from common.query.grouping import group_by_dimensions
 from common.query.grouping.percentile_sketch import PERCENT
 from common.query.grouping.time_buckets import ALL_MS, SHORTEST_COUNTED_MS, step_at
@@ -120,7 +119,7 @@ def parse(
         step_ms=step_ms,
         after=query.after,
         before=query.before,
-        search=for_counting(query.search, (*grouping.by, *grouping.group)),
+        search=query.search,
         by=() if by_level else grouping.by,
         by_level=by_level,
         top=top,

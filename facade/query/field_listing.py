@@ -14,7 +14,6 @@ from common import ids
 from common.analysis import largest_services
 from common.error_tracking.marks.search_conditions import without_services
 from common.formats.lines.catalog import FormatCatalog
-from common.query.conditions.searching_later_parts import for_counting
 from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.pipelines.expressions import Aggregate, Dimension, Value
 from common.query.pipelines.pipeline_plans import Plan
@@ -50,7 +49,7 @@ def parse(
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
     query = search_params.parse(selection, has_topics=has_topics, formats=formats)
     name = query_string.field_name(given, "name")
-    request = Survey(after=query.after, before=query.before, search=for_counting(query.search, [name]), name=name)
+    request = Survey(after=query.after, before=query.before, search=query.search, name=name)
     return query, request, query_string.number(given, "top", TOP)
 
 

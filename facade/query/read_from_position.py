@@ -17,7 +17,6 @@ from common.protocol.read_position import NOW, PREFIX, Position
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Arrived
 from common.protocol.search import Search
 from common.query.conditions.search_cost_limits import INLINE_WORK, STEP_WORK
-from common.query.conditions.searching_later_parts import with_later_parts
 from common.query.protocol.search import search_cost
 from common.telemetry.metrics import Timing
 from common.text import durations
@@ -71,7 +70,6 @@ class Feed:
         self._position = position
         self._node = ""  # the node that has more for this position, and may have read ahead
         self.search = search
-        self._rewritten = with_later_parts(search)
         self.must_end = must_end
         self._closed = closed
         self._timing = timing
@@ -152,7 +150,7 @@ class Feed:
                     batch = subscription.take(read_vector) or FeedDelivery((), (), self._position)
                     if not self._can_filter(batch):
                         break  # Let a node search these messages, within its limits.
-                    batch = batch.matching(self._rewritten, self.client.scheduler)
+                    batch = batch.matching(self.search, self.client.scheduler)
                     self._position = batch.next
                     yield batch
                 # Stop if the request has ended. Otherwise read the next page from the nodes.
@@ -166,14 +164,12 @@ class Feed:
         """Check whether searching a batch is cheap enough to do in the facade, without delaying other requests."""
         if not self.search:
             return True
-        cost = search_cost(self._rewritten)
+        cost = search_cost(self.search)
         return cost * batch.longest_bytes <= INLINE_WORK and cost * batch.content_bytes <= STEP_WORK
 
     def _read(self, limit: int, *, each: bool = False) -> Arrived:
         """Read one reply from a node and advance the position. `each` also asks for each message's own position."""
-        page = self.client.since(
-            self._position, limit, self._rewritten, each=each, timing=self._timing, first=self._node
-        )
+        page = self.client.since(self._position, limit, self.search, each=each, timing=self._timing, first=self._node)
         self._position = page.next
         self._node = page.node if page.more else ""
         self.unmatched += page.unmatched

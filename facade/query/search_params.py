@@ -16,7 +16,6 @@ from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NO_SEARCH, TOO_L
 from common.query.conditions import numeric_search_terms
 from common.query.conditions.condition_tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
 from common.query.conditions.search_cost_limits import TimeBudget
-from common.query.conditions.searching_later_parts import with_later_parts
 from common.query.grouping.time_buckets import StepLength, parse_step
 from common.query.pipelines.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search
@@ -68,8 +67,9 @@ class Query:
 
     def request(self, limit: int = PAGE_MESSAGES) -> Read:
         """The request to a node for the first of these messages."""
-        search = with_later_parts(self.search)
-        return Read(after=self.after, before=self.before, limit=limit, newest_first=self.newest_first, search=search)
+        return Read(
+            after=self.after, before=self.before, limit=limit, newest_first=self.newest_first, search=self.search
+        )
 
     def following(self, cursor: str) -> str:
         """The query string of the next page."""

@@ -19,7 +19,6 @@ from common.errors import RequestError, TooLargeError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS
 from common.query.conditions.condition_tree import EVERYTHING
-from common.query.conditions.searching_later_parts import for_counting
 from common.query.pipelines.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search, staged_of, stages_of
 from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
@@ -102,7 +101,6 @@ def parse(
     query = dataclasses.replace(query, search=search, given={**query.given, "q": [*narrowing, *table.filters]})
     # The time is sent only if the query needs it, because a node that lacks now() refuses a request that has it.
     now_ms = ids.now_ms() if table.plan.reads_clock else 0
-    search = for_counting(search, [text])
     request = Tabulate(after=query.after, before=query.before, search=search, plan=plan, now_ms=now_ms)
     return TableQuestion(query, table, request)
 

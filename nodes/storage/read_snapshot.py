@@ -125,12 +125,12 @@ class Snapshot:
         """Return the number of messages between two exclusive ids."""
         return message_totals.count_between(self._log, after, before)
 
-    def hourly_counts(self, first_hour: int, last_hour: int) -> list[tuple[int, int]]:
-        """Return (hour since 1970, messages) for the hours within two inclusive bounds that have messages.
+    def hourly_counts(self, first_hour: int, last_hour: int) -> list[tuple[int, int, int]]:
+        """Return (hour since 1970, messages, their checksum) for the hours with messages within two inclusive bounds.
 
         It uses the stored sums instead of a scan.
         """
-        return [(hour, messages) for hour, messages, _ in message_totals.hours(self._log, first_hour, last_hour)]
+        return message_totals.hours(self._log, first_hour, last_hour)
 
     # Estimates of the work of a scan
 

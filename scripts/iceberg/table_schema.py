@@ -52,7 +52,7 @@ def rows_of(messages: Sequence[Message], cluster: str) -> pa.Table:
         "topic": batch.topics(),
         "service": service_and_host.column(batch, Builtin.SERVICE),
         "host": service_and_host.column(batch, Builtin.HOST),
-        "level": batch.levels(),
+        "level": batch.levels_to_store(),
         "msg": batch.texts(),
         "fields": pa.MapArray.from_arrays(offsets(fields.rows, len(batch)), fields.names, fields.values),
     }

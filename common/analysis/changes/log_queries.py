@@ -27,6 +27,7 @@ from common.fair_shares import within_limit
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import NO_SEARCH, Search
+from common.query.conditions.counting_entries import each_entry_once
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.pipelines.pipeline_plans import SEARCH_STAGES, combined
 from common.query.protocol.search import encoded_search, staged_of
@@ -123,7 +124,8 @@ class LogReader:
 
     def messages(self, start_ms: int, end_ms: int, query: str, limit: int) -> RequestGenerator[list[Message]]:
         after, before = _id_bounds(start_ms, end_ms)
-        return (yield from _read(Read(after=after, before=before, limit=limit, search=self._with_user_search(query))))
+        search = each_entry_once(self._with_user_search(query))
+        return (yield from _read(Read(after=after, before=before, limit=limit, search=search)))
 
     def occurrences(
         self, period: SteppedPeriod, services: Iterable[str | None], marks: MarksOnEvents
@@ -161,7 +163,8 @@ class LogReader:
 
     def message_before(self, message_id: str, query: str) -> RequestGenerator[Message | None]:
         """Return the last message before the id `message_id` that matches `query`, or None if there is none."""
-        request = Read(after="", before=message_id, limit=1, newest_first=True, search=self._with_user_search(query))
+        search = each_entry_once(self._with_user_search(query))
+        request = Read(after="", before=message_id, limit=1, newest_first=True, search=search)
         messages = yield from _read(request)
         return messages[0] if messages else None
 

@@ -5,7 +5,7 @@
   `severity`, 0 to 7 are syslog's numbers unless something says otherwise. A job's `priority` is not a level.
 - The application's own level beats that of a *carrier* of its line, such as syslog. If a carrier's level may only be
   its default, a level in the text beats it too.
-- The later parts of a long entry have no level, so that the entry counts once.
+- The text of a later part of a long entry begins in the middle of that entry, so only its fields can state a level.
 
 Segments store levels, so a change of these rules needs a new version in `common.query.levels.log_level_rule_versions`.
 """
@@ -139,7 +139,7 @@ def may_state(name: str) -> bool:
 
 
 def is_read(name: str) -> bool:
-    """True if a field may have a level, tell its scale, or rule it out."""
+    """True if a field may have a level, tell its scale, or rule out the one in the text."""
     return _normalised_name(name) in _READ or name == PART
 
 
@@ -166,12 +166,11 @@ def _stated(fields: tuple[tuple[str, str], ...]) -> Stated:
     """Return the best level that some (name, value) pairs state. It takes a tuple so that the result can be cached."""
     values: dict[str, list[str]] = {}
     for name, value in fields:
-        if name == PART and is_later(value):
-            return Stated("", is_final=True)
         # A field `version` counts only with the values of GELF, where it shows that `level` has syslog's numbers.
         if (normalised := _normalised_name(name)) != _GELF or value in ("1.0", "1.1"):
             values.setdefault(normalised, []).append(spelling(value))
-    return next(_candidates(values), Stated("", is_final=False))
+    stated = next(_candidates(values), Stated("", is_final=False))
+    return stated._replace(is_final=True) if is_later(dict(fields).get(PART, "")) else stated
 
 
 def _candidates(values: Mapping[str, list[str]]) -> Iterator[Stated]:

@@ -14,7 +14,6 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from common.formats.ansi_colours import without_colours
-from common.formats.entry_parts import LATER_PART, PART
 from common.protocol.log_message import FieldValue
 from common.query.conditions.condition_tree import compiled
 from common.query.error_tracking import http_requests as requests
@@ -332,13 +331,11 @@ def _status_sources(field_names: tuple[str, ...]) -> tuple[ValueSource, ...]:
     A name such as `status_code` is evidence enough. A vague one such as `code` counts only beside an HTTP method.
     """
     methods = _method_sources(field_names)
-    # Only the first part of a long entry has a status, so that a failed request counts once.
-    later_part = (ValueSource(PART, LATER_PART),) if PART in field_names else ()
     # With `is_piece`, the value is only the status that HTTP_STATUS captures, and not the field's whole text.
     sources = []
     for field in requests.STATUS.fields_among(field_names):
         if compiled(f"(?i){STATUS_BY_ITSELF}").search(field):
-            sources.append(ValueSource(field, HTTP_STATUS, is_piece=True, unless=later_part))
+            sources.append(ValueSource(field, HTTP_STATUS, is_piece=True))
         elif methods:
-            sources.append(ValueSource(field, HTTP_STATUS, is_piece=True, needs=methods, unless=later_part))
+            sources.append(ValueSource(field, HTTP_STATUS, is_piece=True, needs=methods))
     return tuple(sources)

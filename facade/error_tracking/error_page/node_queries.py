@@ -16,6 +16,7 @@ from common.error_tracking.tables_by_key import with_kind_keys
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page
 from common.protocol.search import NO_SEARCH, Search
+from common.query.conditions.counting_entries import each_entry_once
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.syntax import parser
 from facade.error_tracking.marks.lookup import OccurrenceReader
@@ -91,7 +92,7 @@ class PageReader:
 
     def messages(self, query: str, bounds: IdBounds, limit: int, *, newest_first: bool = False) -> list[Message]:
         """Return up to `limit` matches. If time runs out first, return those found so far, and note the omission."""
-        search = search_params.Query(*bounds, newest_first=newest_first, search=self._search(query))
+        search = search_params.Query(*bounds, newest_first=newest_first, search=each_entry_once(self._search(query)))
         found: list[Message] = []
         deadline_s = time.monotonic() + SEARCH_S
         request = search.request(limit)

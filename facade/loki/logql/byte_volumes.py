@@ -125,13 +125,16 @@ def estimate(source: LogSource, query: LogQuery, after: str, before: str) -> Est
         return Estimate(0, 0, 0)
 
     # Measure some lines at each end of the range. They are keyed by id, so that a line at both ends counts once.
-    sizes: dict[str, int] = {}
+    sample: dict[str, tuple[int, bool]] = {}
     for newest_first in (False, True):
         scan = LineScanner(source, pipeline).scan(after, before, SAMPLED_LINES, newest_first=newest_first)
         with closing(scan):
-            sizes |= {message_id: len(line.text.encode()) for message_id, line in islice(scan, SAMPLED_LINES)}
+            sample |= {entry.id: (len(entry.line.text.encode()), entry.counts) for entry in islice(scan, SAMPLED_LINES)}
 
-    total_bytes = line_count * sum(sizes.values()) // len(sizes) if sizes else 0
+    # A long line counts once, with the size of all its parts.
+    sampled_bytes = sum(size for size, _ in sample.values())
+    sampled_lines = sum(counts for _, counts in sample.values())
+    total_bytes = line_count * sampled_bytes // max(sampled_lines, 1)
     return Estimate(len(label_lists.streams(source, [query], after, before)), line_count, total_bytes)
 
 

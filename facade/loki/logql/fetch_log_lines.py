@@ -4,13 +4,15 @@ import math
 import sys
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
-from functools import partial
+from functools import cached_property, partial
 from itertools import islice
 from typing import NamedTuple
 
 from common.errors import RequestError
+from common.formats.entry_parts import PART
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Read
+from common.query.conditions import counting_entries
 from common.query.conditions.condition_tree import Builtin
 from common.query.conditions.search_cost_limits import cost_of
 from common.query.loki import filters_to_conditions, parsers_to_extract_stages
@@ -24,6 +26,7 @@ from common.query.loki.logql_syntax_tree import (
     TextParser,
 )
 from common.query.loki.run_pipeline_on_line import LabelledLine
+from common.query.protocol.search import Matcher, encoded_search
 from facade.greenlet_scheduler import connection_closed
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.pipeline import LogPipeline
@@ -37,10 +40,11 @@ LABEL_BYTES = 80  # The objects of a label take this much.
 
 
 class StreamEntry(NamedTuple):
-    """A line, and the id of its message."""
+    """A line, the id of its message, and whether it counts. A later part of a long entry usually does not."""
 
     id: str
     line: LabelledLine
+    counts: bool = True
 
 
 class LineScanner:
@@ -97,7 +101,16 @@ class LineScanner:
             work = self._cost * (len(message.msg) + len(message.fields))
             apply = partial(self._pipeline.apply, message)
             if line := offloaded(self._source.scheduler, work, apply, connection_closed.get()):
-                yield StreamEntry(message.id, line)
+                counts = PART not in message.fields or self._counted.matches(message)
+                yield StreamEntry(message.id, line, counts)
+
+    @cached_property
+    def _counted(self) -> Matcher:
+        """Tells which parts of a long entry count, as the nodes do, but also knows the filters that they never see."""
+        translation = self._pipeline.translation
+        line_filters = (stage for stage in translation.remaining if isinstance(stage, LineFilter))
+        filters = [filters_to_conditions.line_condition(stage, Builtin.TEXT) for stage in line_filters]
+        return Matcher(encoded_search(counting_entries.counted(translation.search, filters=filters)))
 
 
 def check_formatted(messages: int) -> None:

@@ -22,6 +22,8 @@ const CHARACTER_PX = 20; // of the window, for each character of a closed line's
 const QUIET_LEVELS = ["info", "debug", "trace"]; // A failed request of a higher level stands out already.
 const HOST_NAME = /host(?:name)?$/i;
 const EXCESS_DECIMALS = /(\.0*[1-9]\d\d)\d{3,}/; // A duration such as 0.10531876358002037 needs only three of them.
+const PART = "threefold.part";
+const PART_NUMBER = /^([1-9]\d*)\/(\d+|\?)$/; // such as 2/3, or 2/? if the entry's end was stored later
 const DOUBLE_CLICK_MS = 450; // from the first release to the second press; systems allow 500 ms between the presses
 
 /** Select a whole value on a double click. The browser would select only a word, such as "web" of web-1.example.com. */
@@ -238,6 +240,14 @@ function Service({ message }) {
   return html`<span class="service" title=${visible(service.slice(0, 500))}><${Value} value=${service} matches=${matched?.matches} /></span>`;
 }
 
+/** Labels each part of a long entry but the first, because it would pass for an entry of its own. */
+function LaterPart({ message }) {
+  const [, part, total] = PART_NUMBER.exec(message.fields?.[PART]) ?? [];
+  if (!(part > 1)) return null;
+  const label = total === "?" ? `part ${part}` : `part ${part} of ${total}`;
+  return html`<span class="later-part" title="This continues a long entry, which counts once">${label}</span>`;
+}
+
 function matchesOnlyWrapper({ text, matches = {} }) {
   if (text === undefined || !matches.msg?.length) return false;
   return !matches.text?.length && !Object.keys(matches.fields ?? {}).length;
@@ -315,6 +325,7 @@ export class Line extends Component {
             <${Service} message=${message} />
           </span>
           ${QUIET_LEVELS.includes(message.level) && failure}
+          <${LaterPart} message=${message} />
           ${open ? html`<bdi class="text ${lines.length > 1 ? "multiline" : ""}"><${Text} lines=${lines} /></bdi>` : html`<${ClosedText} line=${lines[0]} />`}
           ${more > 0 && html`<span class="more">+${number(more)} ${more === 1 ? "line" : "lines"}</span>`}
           ${message.matches?.incomplete && html`<span class="more" title="Finding the matches of this query took too long">not fully highlighted</span>`}

@@ -39,7 +39,7 @@ from common.errors import (
 from common.protocol.log_message import UUID, Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
 from common.query.conditions import bare_numbers
-from common.query.conditions.searching_later_parts import with_later_parts
+from common.query.conditions.counting_entries import each_part
 from common.query.grouping import group_by_dimensions
 from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.search import Matcher
@@ -384,7 +384,7 @@ def _parse_query(body: ErasureRequest, services: QueryServices) -> search_params
         raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
     if not query.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
-    return dataclasses.replace(query, search=with_later_parts(query.search))
+    return query
 
 
 def _confirmation(
@@ -449,7 +449,7 @@ def _count_by_topic(
         step_ms=ALL_MS,
         after=query.after,
         before=query.before,
-        search=query.search,
+        search=each_part(query.search),
         group=(group_by_dimensions.TOPIC,),
         top=PAGE_MESSAGES,
     )

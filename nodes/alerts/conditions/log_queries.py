@@ -32,6 +32,7 @@ from common.protocol.log_message import NAME_CHARACTERS, Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import Search
 from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.counting_entries import each_entry_once
 from common.query.grouping import group_by_dimensions
 from common.query.grouping.alert_group_values import normalised
 from common.query.hints.result_warnings import Caveats
@@ -178,7 +179,7 @@ class Tables:
         # that exactly for a pattern, and returns the query unchanged if it cannot express the values.
         if rule.by and (group_by_dimensions.PATTERN in rule.by or query == group_query(rule.query, {})):
             return ()
-        search = _search_within(rule, query) if rule.by else rule.search
+        search = each_entry_once(_search_within(rule, query) if rule.by else rule.search)
 
         # Ids sort by time. Both bounds are exclusive, so `after` is the id just before the first one of the span.
         after, before = ids.previous(ids.first_id(span[0])), ids.first_id(span[1])

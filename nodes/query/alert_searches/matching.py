@@ -19,7 +19,6 @@ from functools import cache, partial
 from typing import NamedTuple
 
 import pyarrow as pa
-from msgspec import structs
 
 from common.alerts.evaluator_protocol import Match, Watch, Watched
 from common.errors import InvalidMessageError, OverrunError
@@ -27,14 +26,15 @@ from common.protocol.read_position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.requests_and_replies import REASON_CHARACTERS
 from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search
 from common.query.arrow.columns import constant
+from common.query.conditions import counting_entries
+from common.query.conditions.condition_tree import Condition
 from common.query.conditions.search_cost_limits import TimeBudget
-from common.query.conditions.searching_later_parts import has_kinds, with_later_parts
 from common.query.grouping.group_by_dimensions import refuse_unknown
 from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.topics import Topics
 from nodes.query import live_feed
 from nodes.query.alert_searches.match_counts import BatchTallier, MatchTallies
-from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions
+from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions, later_parts
 from nodes.query.evaluation.filters import FOLDED_SLICES, Evaluator
 from nodes.query.resources.scan_time_limits import BATCH_S, UNLIMITED_COST, ScanLimits
 from nodes.query.scan import restrict_to_topics
@@ -147,8 +147,7 @@ class _Scan:
         """Attach a watch to the cursor for its position, and return its watcher, or its error if invalid."""
         watch_range = _WatchRange(watch.position, watch.also, watch.until)
         try:
-            search = watch.search if has_kinds(watch.by) else with_later_parts(watch.search)
-            watcher = _Watcher(structs.replace(watch, search=search), self._view_of)
+            watcher = _Watcher(watch, self._view_of)
             if watch_range not in self._opened:
                 self._opened[watch_range] = self._open(watch_range)
         except InvalidMessageError as error:
@@ -362,7 +361,11 @@ def _evaluate(
     for topic, batch in chunk.batches:
         # A shortcut may finish some watchers at once. The others share one evaluator.
         interested = [watcher for watcher in additions if watcher.view.shows(topic)]
-        finished = tally_directly(batch, topic, {additions[watcher]: watcher.watch for watcher in interested})
+        if not interested:
+            continue
+        has_parts = batch.has_parts()
+        watches = {additions[watcher]: watcher.watch for watcher in interested}
+        finished = set() if has_parts else tally_directly(batch, topic, watches)
         remaining = [watcher for watcher in interested if additions[watcher] not in finished]
         if not remaining:
             continue
@@ -374,8 +377,10 @@ def _evaluate(
                 del additions[watcher]
                 continue
             limits.start_batch(len(batch))
+            search = watcher.watch.search
+            counted = counting_entries.counted(search, watcher.watch.by) if has_parts else None
             try:
-                staged_batch, mask = matches_of(evaluator, watcher.watch.search, limits.budget)
+                staged_batch, mask = matches_of(evaluator, search, limits.budget, counted)
             except OverrunError:
                 if limits.budget.is_cancelled:
                     raise
@@ -400,15 +405,19 @@ def evaluator_for(batch: Batch, _searches: frozenset[Search], budget: TimeBudget
     return Evaluator(batch, None, budget, FOLDED_SLICES)
 
 
-def matches_of(evaluator: Evaluator, search: Search, budget: TimeBudget) -> tuple[Batch, pa.Array]:
+def matches_of(
+    evaluator: Evaluator, search: Search, budget: TimeBudget, counted: Condition | None = None
+) -> tuple[Batch, pa.Array]:
     """Run a search on the evaluator's batch. Return the batch with the extracted fields, and a mask of its matches.
 
-    Raises OverrunError if the budget is used up.
+    If the batch has parts of long entries, `counted` says which count. Raises OverrunError if the budget is used up.
     """
     batch = evaluator.batch
     if batch.index and not apply_search_to_batch.may_match(search, batch.index):
         return batch, constant(len(batch), value=False)
     mask = evaluator.evaluate(condition_of(search))
+    if counted is not None:
+        mask = later_parts.counting(batch, mask, counted, budget)
     if not (stages_of(search) and mask.true_count):
         return batch, mask
     extracted = apply_search_to_batch.after_stages(batch, mask, search, budget)

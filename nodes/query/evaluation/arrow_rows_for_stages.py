@@ -74,6 +74,10 @@ class BatchRows(Rows):
     def __len__(self) -> int:
         return int(self.batch.mask.true_count)
 
+    def counted(self) -> pa.Array | None:
+        """Return whether each row counts, or None if all do; see `StagedBatch.counted`."""
+        return None if self.batch.counted is None else self._selected(self.batch.counted)
+
     def meeting(self, condition: Condition) -> pa.Array:
         """Return whether each row meets a condition, without nulls.
 

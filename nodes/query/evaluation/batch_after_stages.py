@@ -55,6 +55,7 @@ class StagedBatch(Batch):
 
     Attributes:
         mask: the messages that have met all conditions so far.
+        counted: the messages that count, if `mask` also has later parts of long entries that do not; otherwise None.
         unmatched: the messages that have reached a stage which they do not fit.
         written: the fields that stages have written. Those of a line format are added when they are first asked for.
         extracted: for each field that `write_present` has written, the messages in which it has found a value.
@@ -63,6 +64,7 @@ class StagedBatch(Batch):
     def __init__(self, stored: Batch, mask: pa.Array) -> None:
         self.stored = stored
         self.mask = mask
+        self.counted: pa.Array | None = None
         self.unmatched = columns.constant(len(mask), value=False)
         self.written: dict[str, WrittenField] = {}
         self.extracted: dict[str, pa.Array] = {}

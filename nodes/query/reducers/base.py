@@ -14,7 +14,7 @@ from common.protocol.requests_and_replies import BaseScanReply
 from common.query.protocol.search import stages_of
 from common.query.protocol.summary_requests import ScanRequest
 from common.query.protocol.tables import Tabulate
-from nodes.query.evaluation import apply_search_to_batch
+from nodes.query.evaluation import apply_search_to_batch, later_parts
 from nodes.query.reducers import query_hint_checks
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.shortcut_hooks import hook
@@ -33,6 +33,8 @@ class Reducer(ABC, Generic[RequestT]):
     """Computes one reply from the batches of a scan. A subclass names its request: `class X(Reducer, answers=Read)`.
 
     Attributes:
+        counted: the condition that a match must also meet to count, so that a long entry counts once.
+        adds_up_sizes: it needs the parts that do not count too, and tells them apart by `StagedBatch.counted`.
         cost: its work for a message, in the unit of `search_cost_limits`. A higher cost makes portions smaller.
         condition_cost: the cost of the conditions that it tests besides the search. It counts towards the `limits`.
         reads_texts: it reads most columns, so archived segments are fetched whole.
@@ -47,7 +49,7 @@ class Reducer(ABC, Generic[RequestT]):
     cost = condition_cost = 0
     reads_texts = True
     likely_end = ""
-    reads_all = stops_at_ids = is_overdue = is_last_before_timeout = False
+    adds_up_sizes = reads_all = stops_at_ids = is_overdue = is_last_before_timeout = False
 
     def __init_subclass__(cls, *, answers: type[RequestT] | None = None) -> None:
         super().__init_subclass__()
@@ -56,6 +58,7 @@ class Reducer(ABC, Generic[RequestT]):
 
     def __init__(self, request: RequestT, limits: ScanLimits) -> None:
         self.request, self.limits = request, limits
+        self.counted = later_parts.counted_by(request)
         self.readability = query_hint_checks.for_readability(request)
         self.omissions = query_hint_checks.for_omissions(request)
 

@@ -21,14 +21,16 @@ from operator import methodcaller
 from typing import Any, NamedTuple, cast
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from msgspec.structs import replace
 
 from common import ids
 from common.protocol.requests_and_replies import BaseScanReply, Unmatched
+from common.query.conditions.condition_tree import EVERYTHING
 from common.query.protocol.search import search_cost, stages_of
 from common.query.protocol.summary_requests import ScanRequest
 from nodes.query import reducers
-from nodes.query.evaluation import apply_search_to_batch
+from nodes.query.evaluation import apply_search_to_batch, later_parts
 from nodes.query.reducers.base import ParallelReducer, PortionOverflowError, Reducer
 from nodes.query.resources import threads
 from nodes.query.resources.scan_time_limits import ScanLimits
@@ -165,7 +167,9 @@ class Scan:
     @hook
     def is_summarised(self, part: PartIndex) -> bool:
         """True if the scan reads no rows for a batch that is this whole part. A portion can have many of those."""
-        return not stages_of(self.reducer.request.search) and self.reducer.is_summarised(part)
+        if stages_of(self.reducer.request.search) or part.may_have_parts():  # An index counts each part of an entry.
+            return False
+        return self.reducer.is_summarised(part)
 
     @hook
     def is_quick(self, _part: PartIndex, /) -> bool:
@@ -404,13 +408,21 @@ class Scan:
         return _Portion(add, portion.end, unmatched, threaded_rows)
 
     def _after_stages(self, batch: Batch, limits: ScanLimits, unmatched: list[pa.Array]) -> Batch:
-        """Run the search's stages on a batch, if it has any, and return the resulting batch.
+        """Leave out the later parts of long entries, run the search's stages, and return the resulting batch.
 
         The ids or times of the messages that do not fit a stage, such as an `extract`, are appended to `unmatched`.
         """
         reducer = self.reducer
-        if stages_of(reducer.request.search):
-            batch = staged = apply_search_to_batch.staged(batch, reducer.request.search, limits)
+        search = reducer.request.search
+        has_parts = reducer.counted != EVERYTHING and batch.has_parts()
+        if has_parts or stages_of(search):
+            matches = apply_search_to_batch.meeting_condition(batch, search, limits)
+            counted = later_parts.counting(batch, matches, reducer.counted, limits.budget) if has_parts else matches
+            wanted = matches if reducer.adds_up_sizes else counted
+            batch = staged = apply_search_to_batch.after_stages(batch, wanted, search, limits.budget)
+            if wanted is not counted:
+                staged.counted = counted
+                staged.unmatched = pc.and_(staged.unmatched, counted)
             if staged.unmatched.true_count:
                 unmatched.append(reducer.places_of(staged.stored, staged.unmatched))
 

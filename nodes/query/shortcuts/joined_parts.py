@@ -75,16 +75,17 @@ def _join(scan: Scan, batches: list[Batch]) -> list[Batch] | None:
 
         The id is "" if the part must not be joined with others, and the fields are [] if it cannot be wrapped at all.
         """
-        if not (part.index and part.is_whole_part) or scan.reducer.is_summarised(part.index):
+        index = part.index
+        if not (index and part.is_whole_part) or index.may_have_parts() or scan.reducer.is_summarised(index):
             return "", []
-        present = [name for name in plan.fields if not part.index.lacks(name)]
+        present = [name for name in plan.fields if not index.lacks(name)]
         if not all(map(part.has_dictionary, present)):
             return "", []
         run = part.run
         # Join only if the portion has all parts of this file (the run), so that a later scan forms the same batch and
         # finds its cached result. Parts that the search rules out may be missing, because they always are.
         if run and all(
-            index in whole_parts or not apply_search_to_batch.may_match(search, index) for index in run.indexes
+            other in whole_parts or not apply_search_to_batch.may_match(search, other) for other in run.indexes
         ):
             return run.set_id, present
         return "", present

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.formats.entry_parts import LATER_PART, PART
 from common.protocol.log_message import Message
 from common.query.levels.log_level_from_fields import is_read, names_read
 from common.query.values.text_normalisation import composed
@@ -20,6 +21,8 @@ from nodes.storage.segments.arrow import log_levels
 from nodes.storage.segments.arrow.json_field_conversion import FieldArrays, offsets, split
 from nodes.storage.segments.index.part_index_reader import PartIndex
 from nodes.storage.segments.search_match_cache import PartMatches
+
+_PART_NAME = f'"{PART}"'.encode()
 
 
 class Run(NamedTuple):
@@ -112,6 +115,21 @@ class Batch(ABC):
     def levels(self) -> pa.Array:
         """Return the result of `level_of` for each message, as a dictionary array with null for no level."""
         return log_levels.derived(len(self), self.level_columns(), self.texts)
+
+    def levels_to_store(self) -> pa.Array:
+        """Return the levels for a file's column `level`, in which the later parts of a long entry have null.
+
+        Files of all releases agree in that, so that other programs which count by this column take an entry once.
+        """
+        levels = self.levels()
+        if not self.has_parts():
+            return levels
+        is_later = pc.match_substring_regex(self.field(PART).cast(pa.string()), LATER_PART).fill_null(fill_value=False)
+        return pa.DictionaryArray.from_arrays(pc.if_else(is_later, None, levels.indices), levels.dictionary)
+
+    def has_parts(self) -> bool:
+        """Return True if a message, or one of its neighbours, is a part of a long entry."""
+        return self.field(PART) is not None
 
     def level_columns(self) -> dict[str, pa.Array]:
         """Return the fields on which levels depend."""
@@ -252,6 +270,7 @@ class JsonBatch(Batch):
         # Each column is read once, when it is first needed. Without `members`, the fields are parsed from their JSON.
         self._array = array = cache(strings)
         self._members = cache(members or (lambda: split(array("fields"))[0]))
+        self._has_members = members is not None
         self._fields: dict[str, pa.Array | None] = {}
         self._levels: pa.Array | None = None
 
@@ -290,6 +309,11 @@ class JsonBatch(Batch):
         if name not in self._fields:
             self._fields[name] = super().field(name)
         return self._fields[name]
+
+    def has_parts(self) -> bool:
+        """Look for the field's name in the JSON first, because a plain count need not parse that."""
+        may_have_name = self._has_members or _PART_NAME in self._array("fields").buffers()[2].to_pybytes()
+        return may_have_name and super().has_parts()
 
     def levels(self) -> pa.Array:
         """Return the levels; they are kept for the next term."""

@@ -132,7 +132,7 @@ class _ParsedRecords(Batch):
         return pa.record_batch(
             {
                 "time": self.times().cast(pa.timestamp("ms")),
-                "level": self.levels().dictionary_decode(),
+                "level": self.levels_to_store().dictionary_decode(),
                 **{name: records[name] for name in UNCHANGED},
                 **field_columns.encode(records["fields"], self._fields, self._inexact, names),
                 SIZE: content_sizes(records["msg"], records["fields"]),

@@ -42,6 +42,13 @@ def test_a_row_omits_what_it_repeats_but_never_a_match(strict_page, host):
         expect(texts(strict_page).locator("mark")).to_have_text([word])
 
 
+def test_the_later_parts_of_a_long_entry_are_labelled(strict_page, host):
+    post_at(host, (TIME, {"msg": "row ok; " * 18_000, "level": "error", "unit": "importer"}))
+    strict_page.goto(url(host, q="unit=importer level=error"))
+    expect(texts(strict_page)).to_have_count(3)
+    expect(strict_page.locator(".later-part")).to_have_text(["part 3 of 3", "part 2 of 3"])
+
+
 def test_the_utc_switch_changes_times_days_and_typed_ranges(browser, host):
     time = (datetime.now(UTC) - timedelta(days=2)).replace(hour=23, minute=0, second=0, microsecond=0)
     post_at(host, (time, {"msg": "zoned"}))

@@ -323,8 +323,9 @@ class RangeFunction:
         after, before = self._windows.bounds()
         [[matches]] = self._source.rows(self._translation.search, after, before, node_aggregation_plans.LINE_COUNT)
         check_formatted(matches)
-        for message_id, line in LineScanner(self._source, self._pipeline).scan(after, before):
-            number = self._number_of(line)
+        adds_up_sizes = self._query.function in _OF_BYTES
+        for message_id, line, counts in LineScanner(self._source, self._pipeline).scan(after, before):
+            number = self._number_of(line) if counts or adds_up_sizes else None
             if number is not None:
                 yield millisecond_of(message_id), series[series.identity.values_of(line)], number, 1
 

@@ -11,7 +11,7 @@ the main one.
 
 import functools
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -75,6 +75,7 @@ class Aggregation:
         schema: of its input.
         step_starts: turns the times of messages into the starts of their steps.
         includes_ends: as in `common.query.pipelines.pipeline_plans.WindowPlan`.
+        sizes: the aggregates that take all parts of a long entry, and not only those that count.
 
     Attributes:
         keys: the generated names of the dimensions. Without a dimension, one key is null.
@@ -90,6 +91,7 @@ class Aggregation:
         step_starts: Callable[[pa.Array], pa.Array],
         *,
         includes_ends: bool = False,
+        sizes: Collection[Aggregate] = (),
     ) -> None:
         self.workspace = workspace
         self.keys = [f"key{number}" for number in range(len(stats.by) or 1)]
@@ -98,6 +100,7 @@ class Aggregation:
         self._timeframe = timeframe
         self._step_starts = step_starts
         self._includes_ends = includes_ends
+        self._sizes = sizes
         self._timed = [dimension for dimension in stats.by if makes_steps(dimension, schema)]
 
         # Work out the columns of the result, without changing the input's schema.
@@ -139,12 +142,16 @@ class Aggregation:
         picked = State()  # the input values of `first` and `last`
         sparse: dict[object, _PresentNumbers] = {}  # the numbers that most rows lack, which are grouped apart
         masks: dict[Condition, pa.Array | None] = {EVERYTHING: None}
+        counted = rows.counted()
         for output in self._outputs:
             # Read the aggregate's values from the rows that meet its own condition. Each condition is evaluated once.
             condition = output.aggregate.condition
             if condition not in masks:
                 masks[condition] = rows.meeting(condition)
-            values = _values_of(output, rows, masks[condition])
+            wanted = masks[condition]
+            if counted is not None and output.aggregate not in self._sizes:
+                wanted = counted if wanted is None else pc.and_(wanted, counted)
+            values = _values_of(output, rows, wanted)
             has_values = values.null_count < len(values)
 
             # The values go to one of three places: a side grouping, `sparse`, or the states of the main partial.
@@ -153,7 +160,8 @@ class Aggregation:
             if output.side or not has_values or not isinstance(output.function, StateAggregate):
                 continue
             if _is_worth_grouping_apart(output, keys, values):
-                source = output.aggregate.value, condition  # Aggregates of the same numbers are grouped together.
+                # Aggregates of the same numbers are grouped together.
+                source = output.aggregate.value, condition, output.aggregate in self._sizes
                 if source not in sparse:
                     present_keys, numbers = _where_present(keys, values)
                     sparse[source] = _PresentNumbers(present_keys, columns.plain(numbers), State())

@@ -19,10 +19,11 @@ from common.query.grouping.group_by_dimensions import LEVEL, is_field, refuse_un
 from common.query.hints.result_warnings import Caveats
 from common.query.pipelines.column_types import TIME, Kind, SortKey, Timeframe
 from common.query.pipelines.pipeline_plans import Plan, schema_after
+from common.query.protocol.search import stages_of
 from common.query.protocol.tables import Tabulate, decoded_plan
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.stats import Stats
-from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions
+from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions, later_parts
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.time_buckets import PhasedSteps, Steps
 from nodes.query.reducers.base import ParallelReducer
@@ -78,8 +79,16 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
             self.scanned.append(self.stats)
             self.later = self.later[1:]
             timeframe, steps, _ = self.context
+            sizes = later_parts.sums_of_sizes([*stages_of(request.search), *self.scanned])
+            self.adds_up_sizes = bool(sizes)
             self.collected = Aggregation(
-                self.stats, self._schema, timeframe, workspace, steps.starts, includes_ends=plan.includes_ends
+                self.stats,
+                self._schema,
+                timeframe,
+                workspace,
+                steps.starts,
+                includes_ends=plan.includes_ends,
+                sizes=sizes,
             )
         else:
             self.collected = MessageList(self._schema, self.later, self.context)
@@ -98,7 +107,8 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
         """Reduce a batch, in any thread, to its partials or its rows."""
         mask = apply_search_to_batch.matching(batch, self.request.search, limits)
         rows = BatchRows(batch, mask, limits.budget, now_ms=self.context.timeframe.now_ms)
-        reduced = ReducedBatch(len(rows), rows.caveats)
+        counted = rows.counted()
+        reduced = ReducedBatch(len(rows) if counted is None else counted.true_count, rows.caveats)
         # A condition looks TIME up like a field, and would find only a stored field of that name. So write the
         # messages' times into such a field first.
         if self.tests_time and len(rows):

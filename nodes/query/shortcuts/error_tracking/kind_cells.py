@@ -25,6 +25,7 @@ import pyarrow.compute as pc
 from common import ids
 from common.protocol.search import Search
 from common.query.conditions import condition_tree
+from common.query.conditions.counting_entries import FIRST_OR_WHOLE
 from common.query.grouping.group_by_dimensions import RECORD_KEY, RECORD_KIND, RECORD_VALUES
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.hints.result_warnings import Caveats
@@ -51,7 +52,12 @@ from nodes.query.shortcuts.error_tracking.counts_for_reducers import (
     lines_in,
     of_each,
 )
-from nodes.query.shortcuts.error_tracking.search_on_stored_groups import GroupReader, GroupTests, NotStoredError
+from nodes.query.shortcuts.error_tracking.search_on_stored_groups import (
+    GroupReader,
+    GroupTests,
+    NotStoredError,
+    Selection,
+)
 from nodes.query.shortcuts.error_tracking.stored_format import CellInterval, GroupValue, KindGroups
 from nodes.storage.arrow_batch_exports import Batch
 from nodes.storage.search_index_exports import PartIndex
@@ -310,7 +316,11 @@ def _evaluate(scan: Scan, part: PartIndex, reader: GroupReader) -> GroupAnswer:
     """
     reducer = scan.reducer
     groups = reader.groups
-    answer = _apply_search(reducer.request.search, reader)
+    # The groups lack the levels of long entries' later parts, so they can only answer a question that leaves those out.
+    has_parts = part.may_have_parts()
+    if has_parts and (reducer.counted != FIRST_OR_WHOLE or reducer.adds_up_sizes):
+        raise NotStoredError
+    answer = _apply_search(reducer.request.search, reader, has_parts=has_parts)
     if not any(answer.selected):
         return answer
     if isinstance(reducer, PatternReducer):
@@ -371,7 +381,7 @@ def _with_read_rows(reducer: TableReducer, part: PartIndex, answer: GroupAnswer)
     return answer
 
 
-def _apply_search(search: Search, reader: GroupReader) -> GroupAnswer:
+def _apply_search(search: Search, reader: GroupReader, *, has_parts: bool) -> GroupAnswer:
     """Apply a search to the stored groups of a part, and return which of them match and which do not fit a stage.
 
     A group has the rows that agree in kind, service, level and a few fields, so most terms decide all its rows at once.
@@ -382,7 +392,10 @@ def _apply_search(search: Search, reader: GroupReader) -> GroupAnswer:
     all_groups = range(reader.groups.size)
 
     # No group has a duration limit (None) at first.
-    limit_by_matching_group = reader.narrowed(dict.fromkeys(all_groups), condition_of(search))
+    counted: Selection = dict.fromkeys(all_groups)
+    if has_parts:
+        counted = reader.narrowed(counted, FIRST_OR_WHOLE)
+    limit_by_matching_group = reader.narrowed(counted, condition_of(search))
     unmatched = [False] * len(all_groups)
     stages = stages_of(search) if limit_by_matching_group else ()
     for stage in stages:

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from common.analysis.changes.duration_field_names import AFTER_AGENT, is_duration_name
 from common.error_tracking.marks.error_states import SENDER_FIELDS
 from common.formats.ansi_colours import ESCAPE
+from common.formats.entry_parts import PART
 from common.query import functions
 from common.query.arrow import columns
 from common.query.functions.base import State
@@ -226,12 +227,13 @@ def _add_status_and_deployment(
 def _status_and_deployment_fields(part: Batch) -> list[str]:
     """Return up to MOST_RECORD_FIELDS fields from which a part's status, environment and release are derived.
 
-    The fields that tell Sentry's events from their copies follow, because Errors counts by these too.
+    The fields that tell Sentry's events from their copies follow, because Errors counts by these too. So does the
+    number of a long entry's part, which tells whether a row counts.
     """
     names = part.names()
     sources = [source for spelling in (STATUS, ENVIRONMENT, RELEASE) for source in sources_among(spelling, names)]
     fields = list(filter(group_by_dimensions.is_stored_name, derived_value_fields.fields_of(sources)))
-    return [*fields[:MOST_RECORD_FIELDS], *(name for name in SENDER_FIELDS if name in names)]
+    return [*fields[:MOST_RECORD_FIELDS], *(name for name in (*SENDER_FIELDS, PART) if name in names)]
 
 
 def _has_short_values(column: pa.Array) -> bool:

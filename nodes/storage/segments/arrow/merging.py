@@ -82,7 +82,7 @@ def merged_rows(readers: Sequence[FileReader], limits: SegmentLimits) -> Iterato
         """Yield the visible rows of one file, converted to the common columns and the present levels."""
         kinds = _stored_kinds(reader, limits.kinds)
         for rows in reader.visible_rows():
-            levels = rows["level"] if reader.footer.level_rules == RULES else RowBatch(rows).levels()
+            levels = rows["level"] if reader.footer.level_rules == RULES else RowBatch(rows).levels_to_store()
             merged = {"time": rows["time"], "level": levels, **{name: rows[name] for name in UNCHANGED}}
             merged |= field_columns.rearranged(rows, names)
             merged["verbatim"] = rows["verbatim"]

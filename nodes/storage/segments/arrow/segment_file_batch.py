@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
+from common.formats.entry_parts import LATER_PART, PART
 from common.protocol.log_message import Message
 from common.query.arrow.columns import constant, true_rows, widened
 from common.query.levels.log_level_from_fields import is_read
@@ -228,8 +229,29 @@ class FileBatch(Batch):
         """Return the times of the messages that `mask` selects, in milliseconds."""
         return self._column_where("time", mask).view(pa.int64()) if mask.false_count else self.times()
 
+    def has_parts(self) -> bool:
+        """Ask the index first. If it has too many names of fields to tell, it learns the answer here."""
+        if self.index and not self.index.may_have_parts():
+            return False
+        has_parts = super().has_parts()
+        if self.index and self.is_whole_part and not has_parts:
+            self.index.confirm_no_parts()
+        return has_parts
+
     def levels(self) -> pa.Array:
-        """Return the log level of each message according to the rules of this release.
+        """Return the log level of each message. That of a long entry's later part is not stored, but in its fields."""
+        stored = self._stored_levels()
+        if not (stored.null_count and self.has_parts()):
+            return stored
+        is_later = pc.match_substring_regex(self.field(PART).cast(pa.string()), LATER_PART).fill_null(fill_value=False)
+        if not is_later.true_count:
+            return stored
+        fields = {name: column.filter(is_later) for name, column in self.level_columns().items()}
+        of_later = log_levels.derived(is_later.true_count, fields, lambda: self.texts_where(is_later))
+        return pc.replace_with_mask(stored.cast(pa.string()), is_later, of_later.cast(pa.string())).dictionary_encode()
+
+    def _stored_levels(self) -> pa.Array:
+        """Return the column `level` according to the rules of this release.
 
         A file stores the levels that were derived when it was written. If the rules have changed since, the levels of
         each row group are derived again, once. The result is cached as the group's *correction*: None if that has not
@@ -237,8 +259,7 @@ class FileBatch(Batch):
         """
         reader = self.reader
         index = self.index
-        are_current = index.has_current_levels() if index else reader.footer.level_rules == RULES
-        if are_current:
+        if reader.footer.level_rules == RULES or (index and index.has_current_levels()):
             return self._column("level")
 
         # For an archived file, download everything that the unchecked groups need, before deriving anything.

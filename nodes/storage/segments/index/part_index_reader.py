@@ -38,7 +38,7 @@ from nodes.storage.segments.index import (
     stored_format,
     whole_numbers,
 )
-from nodes.storage.segments.index.stored_format import TEXT_COLUMN, Cube, PartEntry, Values
+from nodes.storage.segments.index.stored_format import OVERFLOW_COLUMN, TEXT_COLUMN, Cube, PartEntry, Values
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.segments.query_result_cache import ResultKey
 from nodes.storage.segments.search_match_cache import KnownMatches, PartMatches
@@ -109,6 +109,13 @@ class PartIndex:
         """Return True if each message has a field."""
         return field in self.entry.fields and self.values(field).messages == self.entry.length
 
+    def may_have_parts(self) -> bool:
+        """Return False if it is known that no message is a part of a long entry."""
+        if PART in self.entry.fields or self.entry.overflow_names is not None:
+            return not self.lacks(PART)
+        # The names of the other fields are too many to be listed, but a part's number has a form of its own.
+        return not self.is_proven("no parts", lambda: not self.may_match_normalised("^0/[0?]$", OVERFLOW_COLUMN))
+
     def levels(self) -> Collection[str]:
         """Return the levels that its messages may have."""
         return self.entry.levels if self.has_current_levels() else LEVELS
@@ -116,7 +123,7 @@ class PartIndex:
     def has_current_levels(self) -> bool:
         """Check whether the stored log levels are known to equal those that this release would derive."""
         if self.entry.level_rules == RULES:
-            return True
+            return not self.may_have_parts()  # The levels of later parts are not stored.
         return self.is_proven("current levels", self._proves_levels)
 
     # Colours
@@ -386,6 +393,10 @@ class PartIndex:
     def confirm_levels(self) -> None:
         """Note that the levels of all rows were derived again, and that none has changed."""
         self.confirm("current levels")
+
+    def confirm_no_parts(self) -> None:
+        """Note that all rows were read, and that none is a part of a long entry."""
+        self.confirm("no parts")
 
     def preload(self) -> int:
         """Load the small sections that most searches need into the cache, and return the bytes that they take."""

@@ -55,9 +55,14 @@ async def test_every_read_applies_a_pending_cutoff(tier):
     assert {message.id for message in left} == await journal.known_ids([message.id for message in ALL])
     assert [F, other_topic, A] == bare((await journal.arrivals(0, 6))[0])
     assert other_topic.id == await journal.newest_bound(1)
-    assert [(HOUR + 2, 1)] == await journal.short_read(lambda snapshot: snapshot.hourly_counts(HOUR + 2, HOUR + 2))
-    assert [] == await journal.short_read(lambda snapshot: snapshot.hourly_counts(HOUR + 1, HOUR + 1))
-    assert [(HOUR, 1)] == await journal.short_read(lambda snapshot: snapshot.hourly_counts(0, HOUR + 2), ("app",))
+
+    async def hourly_counts(first, last, topics=None):
+        totals = await journal.short_read(lambda snapshot: snapshot.hourly_counts(first, last), topics)
+        return [(hour, messages) for hour, messages, _ in totals]
+
+    assert [(HOUR + 2, 1)] == await hourly_counts(HOUR + 2, HOUR + 2)
+    assert [] == await hourly_counts(HOUR + 1, HOUR + 1)
+    assert [(HOUR, 1)] == await hourly_counts(0, HOUR + 2, ("app",))
     assert 2 == await journal.count_until(HOUR, E.id)
     await check_settles_to(journal, left)
     assert 3 == (await journal.size()).messages

@@ -67,6 +67,10 @@ def texts(http, query=""):
     return [message["msg"] for message in found(http, query)]
 
 
+def counted(http, query):
+    return http.simulate_get("/v1/table", params={"q": f"{query} | stats count()"}).json["rows"][0][0]
+
+
 def erase(http, query):
     return http.simulate_post("/v1/erasures", json={"query": query, "confirm": True}).json
 
@@ -83,7 +87,8 @@ def test_every_door_stores_the_whole_line_as_one_error(http, door):
     assert "X-Cut-Records" not in response.headers
     assert LINE == "".join(texts(http))
     assert ["1/3", "2/3", "3/3"] == [message["fields"][PART] for message in found(http)]
-    assert texts(http)[:1] == texts(http, ERRORS)
+    assert texts(http) == texts(http, ERRORS)
+    assert 1 == counted(http, ERRORS)
 
 
 @pytest.mark.sampled
@@ -251,8 +256,8 @@ def test_at_most_counts_all_parts(http):
         (f"({ERRORS}) deadlock", ["2/3"]),
         ("level=info deadlock", []),
         ("deadlock -level=error", []),
-        ("level>=error checkout", ["1/3"]),
-        ("level>=error 4711", ["1/3"]),
+        ("level>=error checkout", ["1/3", "2/3", "3/3"]),
+        ("level>=error 4711", ["1/3", "2/3", "3/3"]),
     ],
 )
 def test_a_search_by_level_finds_a_word_in_a_later_part(http, query, parts):
@@ -260,12 +265,10 @@ def test_a_search_by_level_finds_a_word_in_a_later_part(http, query, parts):
 
     followed = http.simulate_get("/v1/messages", params={"q": query, "position": ""}).json["messages"]
     counts = http.simulate_get("/v1/counts", params={"q": query, "step": "all"}).json["counts"]
-    table = http.simulate_get("/v1/table", params={"q": f"{query} | stats count() as n"}).json
 
     assert parts == [message["fields"][PART] for message in found(http, query)]
     assert parts == [message["fields"][PART] for message in followed]
-    assert len(parts) == sum(count["messages"] for count in counts)
-    assert len(parts) == sum(row[0] for row in table["rows"])
+    assert min(len(parts), 1) == sum(count["messages"] for count in counts) == counted(http, query)
 
 
 @pytest.mark.parametrize("fields", [{"level": "ERROR"}, {"level": 50}, {"severity": "ERROR"}, {"log.level": "error"}])
@@ -297,7 +300,7 @@ def test_parts_without_a_hash_are_one_error_and_are_erased_by_their_ids(system, 
     pieces = [f"ERROR failed\n{head}\n", FRAMES[3] + tail[:5_000].rpartition("\n")[0]]
     stored = without_hashes(system, *((n, f"{n % 2 + 1}/2", pieces[n % 2]) for n in range(4)))
 
-    assert 2 == len(found(http, ERRORS))
+    assert 2 == counted(http, ERRORS)
     assert "".join(pieces) == error_page(http, stored[0].id)["occurrence"]["message"]["msg"]
     assert "X-Warning" not in http.simulate_delete(f"/v1/messages/{stored[3].id}").headers
     assert [stored[0].id, stored[1].id] == [message["id"] for message in found(http)]

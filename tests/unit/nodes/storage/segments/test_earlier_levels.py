@@ -8,6 +8,7 @@ import pyarrow as pa
 import pytest
 
 from common import ids
+from common.formats.entry_parts import number_of
 from common.protocol.log_message import Message, canonical
 from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.search import encoded_search
@@ -66,7 +67,7 @@ CHANGED_SINCE_0_10 = [
 ]
 LATER_PARTS = [
     ("ERROR first", {"threefold.part": "1/12"}, "error", "error"),
-    ("second", {"level": "error", "threefold.part": "2/12"}, "error", None),
+    ("second", {"level": "error", "threefold.part": "2/12"}, "error", "error"),
     ("ERROR last", {"threefold.part": "12/12"}, "error", None),
 ]
 
@@ -109,6 +110,7 @@ async def by_level(journal):
         *((CHANGED_SINCE_0_6[:1], 0, rules) for rules in range(4)),
         (CHANGED_SINCE_0_6, 1_000, 4),
         *((LATER_PARTS, indexed_rows, rules) for indexed_rows in (0, 1_000) for rules in (4, 5)),
+        *(([*LATER_PARTS[:1], (*LATER_PARTS[1][:2], None, "error")], indexed_rows, 6) for indexed_rows in (0, 1_000)),
         (CHANGED, 1_000, 0),
         (CHANGED_SINCE_0_4, 1_000, 1),
         ([("ERROR after a rollback", {}, "info", "error")], 0, 99),
@@ -119,7 +121,7 @@ async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
     rows = [*SAME, *changed]
     journal, messages = await sealed_earlier(rows, indexed_rows, rules)
 
-    assert await by_level(journal) == Counter(row[3] for row in rows if row[3])
+    assert await by_level(journal) == Counter(row[3] for row in rows if row[3] and number_of(row[1]) <= 1)
     await commit_own(journal, await journal.plan_erasure(messages[0].id))
     for level in ("info", "error", "fatal"):
         page = await search_page(journal, "", 100, search=encoded_search(parse(f"level={level}")))

@@ -1,0 +1,110 @@
+"""Decides which parts of a long entry count, so that every count, statistic, table and rule takes the entry once.
+
+Each part repeats the entry's small fields, so a condition on those finds all parts. A list shows them all, but only the
+first one *counts*. A later part counts only if the query needs a word of its own text: `level>=error deadlock` must not
+miss that word in the third part. So a word that is in two parts may count twice.
+
+Nodes apply this to each request that summarises messages; see `nodes.query.evaluation.later_parts`.
+"""
+
+import functools
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from common.formats.entry_parts import LATER_PART, PART
+from common.protocol.search import TREE_CHARACTERS, Search
+from common.query.conditions.condition_tree import (
+    EVERYTHING,
+    And,
+    Builtin,
+    Condition,
+    Contains,
+    IsNumber,
+    Not,
+    Or,
+    Regex,
+    Subject,
+    Term,
+    subjects,
+    terms,
+)
+from common.query.grouping.group_by_dimensions import RECORD_KEY, RECORD_KIND
+from common.query.labels.loki_labels import label_of
+from common.query.pipelines.pipeline_plans import StagedQuery, required_conditions
+from common.query.protocol.search import CACHED_SEARCHES, encoded_search, staged_of
+
+FIRST_OR_WHOLE = Not(Regex(PART, LATER_PART))
+
+_ANY_PART = Or((Contains(PART, ""), Not(Contains(PART, ""))))  # Every message meets it.
+_NOTHING = Or(())
+
+
+def counted(search: Search, groups: Iterable[Subject] = (), filters: Iterable[Condition] = ()) -> Condition:
+    """Return the condition that a match of a search must also meet to count.
+
+    Args:
+        search: selects the messages.
+        groups: what they are grouped by.
+        filters: the further conditions of the query that are applied after the search.
+    """
+    staged = staged_of(search)
+    # A query such as `threefold.part=*` asks about the parts themselves.
+    if any(set(subjects(operand)) == {PART} for operand in required_conditions(staged.condition)):
+        return EVERYTHING
+    # An entry has the kind of its first part. A later one would look like an error of a new kind.
+    if any(group in (RECORD_KEY, RECORD_KIND) for group in groups):
+        return FIRST_OR_WHOLE
+
+    later_filters = (*filters, *(condition for stage in staged.stages for condition in stage.conditions()))
+    later_words = _words_in(And(later_filters))
+    words = (*_words_in(staged.condition), *later_words)
+    if not words:
+        return FIRST_OR_WHOLE
+    # If a part matches without any word, as a failed request does for `status>=500 OR deadlock`, then so has the first.
+    matches_by_fields = _NOTHING if later_words else _without_text(staged.condition)
+    return Or((FIRST_OR_WHOLE, And((Not(matches_by_fields), Or(words)))))
+
+
+@functools.lru_cache(maxsize=CACHED_SEARCHES)
+def each_entry_once(search: Search) -> Search:
+    """Narrow a search to the messages that count, for a list of the examples behind a count."""
+    narrowed = _narrowed(search, counted(search))
+    return narrowed if len(narrowed.tree) <= TREE_CHARACTERS else search
+
+
+def each_part(search: Search) -> Search:
+    """Return a search with the same matches, all of which count."""
+    return _narrowed(search, _ANY_PART)
+
+
+def _narrowed(search: Search, condition: Condition) -> Search:
+    staged = staged_of(search)
+    both = And((staged.condition, condition))
+    return encoded_search(StagedQuery(both, staged.stages) if staged.stages else both)
+
+
+def _words_in(condition: Condition) -> tuple[Term, ...]:
+    """Return the words, phrases and expressions that a condition looks for, as tests of a message's text alone."""
+    wanted = (term for term, is_positive in terms(condition) if is_positive and _searches_text(term))
+    words = dict.fromkeys(replace(term, subject=Builtin.TEXT) for term in wanted)
+    return tuple(word for word in words if not word.accepts(""))  # `msg=*` is not a word.
+
+
+def _searches_text(term: Term) -> bool:
+    if label := label_of(term.subject):
+        return bool(label.or_text)
+    # Only fields have numbers.
+    return term.subject in (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.JSON_LINE) and not isinstance(term, IsNumber)
+
+
+def _without_text(condition: Condition, *, is_positive: bool = True) -> Condition:
+    """Rewrite a condition so that no message can meet it by what its text contains."""
+    match condition:
+        case Not(operand):
+            return Not(_without_text(operand, is_positive=not is_positive))
+        case And(operands) | Or(operands):
+            return type(condition)(tuple(_without_text(operand, is_positive=is_positive) for operand in operands))
+    label = label_of(condition.subject)
+    reads_pushed_line = bool(label and label.reading)
+    return _NOTHING if is_positive and (reads_pushed_line or _searches_text(condition)) else condition

@@ -1,0 +1,84 @@
+"""Keeps the later parts of long entries out of counts, statistics, tables and the tallies of rules.
+
+`common.query.conditions.counting_entries` says which of them count nevertheless. Few batches have any part, and all
+others pass unchanged, so indexes still answer for them.
+"""
+
+from collections.abc import Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.conditions import counting_entries
+from common.query.conditions.condition_tree import EVERYTHING, Builtin, Condition, Subject
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.grouping.group_by_dimensions import RECORD_KEY, TEXT
+from common.query.pipelines import expressions
+from common.query.pipelines.expressions import Aggregate, Arithmetic, Formula, Value
+from common.query.pipelines.pipeline_plans import on_messages
+from common.query.protocol.search import staged_of
+from common.query.protocol.summary_requests import Classify, Count, Sample, ScanRequest, Survey
+from common.query.protocol.tables import Tabulate, decoded_plan
+from common.query.stages.base import RowStage, Stage
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
+from common.query.stages.where import Where
+from nodes.query.evaluation.filters import Evaluator
+from nodes.storage.arrow_batch_exports import Batch
+
+_ADDING = ("sum", "rate", "count")  # LogQL counts the sizes that it adds up, to tell whether a window has any.
+
+
+def counted_by(request: ScanRequest | Tabulate) -> Condition:
+    """Return the condition that the matches of a request must also meet to count. A page lists them all."""
+    search = request.search
+    match request:
+        case Count():
+            return counting_entries.counted(search, (*request.by, *request.group))
+        case Survey():
+            return counting_entries.counted(search, [request.name])
+        case Classify():
+            return counting_entries.counted(search, [RECORD_KEY] if request.kinds else [])
+        case Sample():
+            return counting_entries.counted(search, filters=[staged_of(request.selection).conditions])
+        case Tabulate():
+            stages = list(on_messages(decoded_plan(request.plan).stages))
+            groups = [dimension.value.source for stage in stages if isinstance(stage, Stats) for dimension in stage.by]
+            filters = [stage.condition for stage in stages if isinstance(stage, Where)]
+            return counting_entries.counted(search, groups, filters)
+    return EVERYTHING
+
+
+def counting(batch: Batch, matches: pa.Array, counted: Condition, budget: TimeBudget) -> pa.Array:
+    """Return a mask of those `matches` in a stored batch that count."""
+    return pc.and_(matches, Evaluator(batch, batch.index, budget, 0).evaluate(counted, matches))
+
+
+def sums_of_sizes(stages: Sequence[Stage]) -> set[Aggregate]:
+    """Return the aggregates of a table's first `stats` that add up the sizes of texts. These take all parts.
+
+    An example is `sum(len(msg))`, also if a `math` has given that size a name or another unit.
+    """
+    sizes: set[Subject] = set()  # the names of the computed fields that have a size
+
+    def is_size(formula: Formula) -> bool:
+        if isinstance(formula, Arithmetic):
+            values = [part for part in expressions.parts_of(formula) if isinstance(part, Value)]
+            return bool(values) and all(map(is_size, values))
+        if not isinstance(formula, Value):
+            return False
+        is_length_of_text = formula.function == "len" and formula.source in (Builtin.TEXT, TEXT)
+        is_length_of_line = formula.function == "length"  # Only LogQL has this function.
+        return is_length_of_text or is_length_of_line or formula.source in sizes
+
+    for stage in stages:
+        if isinstance(stage, Stats):
+            adding = (aggregate for aggregate in stage.aggregates if aggregate.function in _ADDING)
+            return {aggregate for aggregate in adding if aggregate.value and is_size(aggregate.value)}
+        if not isinstance(stage, RowStage):
+            break
+        if isinstance(stage, Math) and is_size(stage.formula):
+            sizes.add(stage.name)
+        else:
+            sizes.difference_update(stage.writes())
+    return set()
