@@ -34,6 +34,10 @@ BRIEF_S = 0.05  # For an answer with matches, a search for JSON escapes starts n
 # Datadog's `@http.status=500` names a field.
 _ADDRESS = re.compile(r"(?<![\w.+'-])(?!@[\w.-]++!?[=~<>:])[\w.+'-]*+@[\w-]++(?:\\?\.[\w-]++)++")
 _WORD_OR_PHRASE = re.compile(r'(?:msg=\*?)?(?:"[^"]*"\*?|[^\s()"=~<>]+)', re.ASCII)
+_ABOUT_URLS = {  # by whether the log has such a URL; None if that is unknown
+    True: "Some messages have this address with %40 in place of @, as in a URL.",
+    None: "URLs have an address with %40 in place of @, and not all messages were checked for that.",
+}
 
 
 class _Term(NamedTuple):
@@ -96,11 +100,7 @@ def correction(
 
     is_in_urls = changes_matches(_url_spellings, log.finds)
     is_escaped = changes_matches(_escaped_spellings, finds_briefly if has_matches else log.finds)
-    sentences = []
-    if is_in_urls:
-        sentences.append("Some messages have this address with %40 in place of @, as in a URL.")
-    elif is_in_urls is None:
-        sentences.append("URLs have an address with %40 in place of @, and not all messages were checked for that.")
+    sentences = [_ABOUT_URLS[is_in_urls]] if is_in_urls is not False else []
     if is_escaped:
         sentences.append("Some messages spell these characters as JSON escapes.")
     if not sentences:
@@ -117,8 +117,7 @@ def correction(
         outlined = outline(corrected, has_topics=services.has_topics, formats=formats)
     except QueryError:  # It exceeds the limits of a query.
         return None
-    if has_matches is None:
-        has_matches = log.finds(typed)
+    has_matches = log.finds(typed) if has_matches is None else has_matches
     meant = CorrectedQuery(corrected, {}, sentences, is_table=reads_stages and outlined.table is not None)
     may_run = has_matches is False and bool(is_in_urls or is_escaped)
     return Correction(meant, may_run) if is_escaped else UrlSpelling(meant, may_run)

@@ -44,13 +44,17 @@ _VALUE = re.compile(r"(?:[/@$]|\.+(?=[^\W\d]|/)|[-+](?=\d)|(?<!\*)\*(?!\*))?\w(?
 _QUOTES = "\"'`\u2018-\u201f«»"
 _PIECE = re.compile(
     rf"""
+    # an operator or an exclusion
     (?P<syntax> (?:AND|OR)(?!\S) | (?:NOT\s+|-(?=[\w"(@])) (?:\([^()]*\)|"[^"]*"|\S)+ )
-    | (?P<condition> (?P<field> @\w+\([^()]*\) | @?\w[\w.-]*+ ) \s* (?P<operator> !?~ | != | [<>]=?(?!\S*>) | ==?(?!>) ) \s*
-        (?P<operand> (?:\([^()]*\)|"[^"]*"|\S)+ ) )
+    # the test of a field, such as `status>=500`
+    | (?P<condition> (?P<field> @\w+\([^()]*\) | @?\w[\w.-]*+ ) \s*
+        (?P<operator> !?~ | != | [<>]=?(?!\S*>) | ==?(?!>) ) \s* (?P<operand> (?:\([^()]*\)|"[^"]*"|\S)+ ) )
+    # a label and its value, as in JSON, YAML or prose
     | [^\w\s]*? (?P<name> [^\W\d][\w.-]*+ )
-        (?P<mark> \\?[{_QUOTES}*\]]*+ \s*+ (?: :(?![/\\:]) | =>? | (?=[\#№]) ) \**+ \s*+ )
-        (?P<value> [\#№]?\s*+ (?:"[^"]*"|[^\s,{{]|,(?![{_QUOTES}\\]))++ (?<!:) ,? )
-    | (?P<word> "[^"]*"(?!\s*:) \S* | [^\s{{]+ \{{? | \{{ )
+        (?P<mark> \\?[{_QUOTES}*\]]*+ \s*+ (?: :(?![/\\:]) | =>? | (?=\#) ) \**+ \s*+ )
+        (?P<value> \#?\s*+ (?:"[^"]*"|[^\s,{{]|,(?![{_QUOTES}\\]))++ (?<!:) ,? )
+    # a phrase or a word; a brace ends it, because a nested name may follow
+    | "[^"]*"(?!\s*:) \S* | [^\s{{]+ \{{? | \{{
     """,
     re.VERBOSE,
 )
@@ -135,8 +139,8 @@ def correction(
     if len(text) > MAX_CHARACTERS or (rewritten and (rewritten.parameters or _OTHER_LANGUAGE.search(text))):
         return None
     typed, later_stages = _split(text)
-    readings = list(_readings(typed, log))
-    if not readings:
+    # Only the log tells whether the name in `order_id=4711` is a field or a label.
+    if not may_apply(text, has_matches=False) and not any(_readings(typed, log)):
         return None
 
     filters = filters_beside(parameters)
@@ -148,7 +152,7 @@ def correction(
     if rewritten and not is_one_value(typed) and log.finds(_split(rewritten.query)[0]) is not False:
         return None
 
-    for search, explanation, is_certain in readings:
+    for search, explanation, is_certain in _readings(typed, log):
         # Only an access log may have the address.
         wider = other_spellings.with_url_spellings(search, services.formats)
         for candidate in dict.fromkeys((search, wider)):
@@ -234,14 +238,14 @@ def _piece_of(match: re.Match[str], log: LogFacts) -> _Piece:
     wrapped = match["operand"] or match["value"] or ""
     if match["syntax"] or (match["condition"] and (mark not in ("=", "==") or wrapped.startswith("("))):
         return _Piece(typed, is_condition=True)
-    if not name:
+    value = _value_in(wrapped)
+    if not value:
         return _word(typed)
 
-    value = _value_in(wrapped)
     is_identifier = _is_identifier(value)
     has_field = name.startswith("@") or name in ("level", "msg") or log.has_field(name)
     is_like_place = ":" in value or len(value) <= PORT_DIGITS or not is_identifier  # `db:5432`, `app.py:17:3`
-    if not value or (is_like_place and f"{name}:{value}" in typed and not has_field):
+    if is_like_place and f"{name}:{value}" in typed and not has_field:
         return _word(typed)
 
     is_field = has_field is not False and "#" not in wrapped
@@ -257,9 +261,13 @@ def _piece_of(match: re.Match[str], log: LogFacts) -> _Piece:
             has_foreign_label=not is_field,
             missing_field=name if match["condition"] and not is_field else "",
         )
-    if is_field:
-        return _Piece(test, is_pasted=True, is_condition=bool(match["condition"]))
-    return _Piece(f"{_term_for(name)} {_term_for(value)}", _word(wrapped).identifiers, is_pasted=True, is_certain=False)
+    return _Piece(
+        test if is_field else f"{_term_for(name)} {_term_for(value)}",
+        _word(wrapped).identifiers,
+        is_condition=is_field and bool(match["condition"]),
+        is_pasted=True,
+        is_certain=is_field,
+    )
 
 
 def _word(typed: str) -> _Piece:

@@ -50,10 +50,10 @@ from common.query.syntax.parser import parse, parse_table
 from common.topics import Topics
 from nodes.alerts.conditions import window_prefilter
 from nodes.alerts.conditions.cooperative_yielding import SlicedWork
-from nodes.alerts.error_tracking.followed_marks import FollowedMarks
 from nodes.alerts.conditions.state import GROUPS
 from nodes.alerts.conditions.time_range_sets import Span
 from nodes.alerts.conditions.tracing_rows_to_messages import Row, TracedPlan, group_of_cells
+from nodes.alerts.error_tracking.followed_marks import FollowedMarks
 
 CONCURRENT_TABLES = 2  # so that one slow table does not hold up all rules
 ASSURED_GROUPS = 1_000  # In a table with over GROUPS rows, each sender can still have this many.

@@ -202,6 +202,13 @@ def test_a_suggestion_is_passed_on(agent):
     assert "a OR b | stats count()" == agent.ask("table", query="a or b | stats count()")["data"]["suggestion"]
 
 
+def test_a_search_for_an_address_tells_of_the_urls_that_have_it(agent, client):
+    client.send_many([("signup of ada@example.org", {}), ("GET /in?email=ada%40example.org", {})])
+    data = agent.ask("search", query="ada@example.org")["data"]
+    assert 1 == len(data["messages"])
+    assert "(ada@example.org OR ada%40example.org)" == data["suggestion"]
+
+
 def test_a_hint_is_passed_on(agent):
     assert "servce" in agent.ask("search", query="servce=shop", since=None)["data"]["hint"]
 

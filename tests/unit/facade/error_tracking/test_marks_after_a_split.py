@@ -43,7 +43,7 @@ def compact_a_week_later(http, monkeypatch):
     http.simulate_delete(f"/v1/marks/{other['id']}")
 
 
-@pytest.mark.parametrize(("earlier", "later"), itertools.permutations(CHANGES, 2))
+@pytest.mark.parametrize(("earlier", "later"), list(itertools.permutations(CHANGES, 2)))
 def test_the_later_change_wins_also_after_a_compaction(system, http, other_side, earlier, later, monkeypatch):
     (first,) = mark(http).json["marks"]
     replicate(system, other_side)
