@@ -82,7 +82,7 @@ def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing:
 def write_together(client: Client, entries: Iterable[tuple[ObjectKind[EntryType], EntryType]], timing: Timing) -> None:
     """Store a few entries with one request, in their order. The caller must see to `compact_after_write`."""
     messages = [_message(kind.topic, entry.name, kind.encode(entry)) for kind, entry in entries]
-    for outcome in client.outcomes_of(messages, timing, fresh=True):
+    for outcome in client.batches.outcomes_of(messages, timing, fresh=True):
         acknowledged(outcome)
 
 

@@ -204,7 +204,7 @@ def test_a_suggestion_is_passed_on(agent):
 
 def test_a_search_for_an_address_tells_of_the_urls_that_have_it(agent, client):
     client.send_many([("signup of ada@example.org", {}), ("GET /in?email=ada%40example.org", {})])
-    data = agent.ask("search", query="ada@example.org")["data"]
+    data = agent.ask("search", query="ada@example.org", topic="other")["data"]
     assert 1 == len(data["messages"])
     assert "(ada@example.org OR ada%40example.org)" == data["suggestion"]
 

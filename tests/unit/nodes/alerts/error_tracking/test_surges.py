@@ -4,9 +4,11 @@ from asyncio import sleep
 
 import pytest
 
+from common import ids
 from common.client.replicated_objects import ObjectTable
 from common.error_tracking.marks.mark_limits import MarkLimit
-from common.error_tracking.marks.mark_storage import LIMITED_MARKS
+from common.error_tracking.marks.mark_storage import LIMITED_MARKS, MARKS, MarkEntry
+from common.protocol.log_message import Message
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
 
@@ -114,3 +116,22 @@ async def test_a_rule_reports_what_a_limited_mark_leaves_open():
         fail(world, 4, "no paper", route="/pay")
         await sleep(5)
         assert told(world) == [(2,), (4, "resolved_at")]
+
+
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_a_later_removal_in_another_topic_ends_an_ignore():
+    """The previous release leaves this after a split."""
+    async with AlertWorld() as world:
+        ignore(world)
+        world.define("r", "disk", new="1h", by="@service")
+        await sleep(2)
+        log = world.logs["c"]
+        (name,) = ObjectTable(LIMITED_MARKS, (message.msg for message in log.between(internal=True))).entries
+        version = ids.first_id(world.clock_ms("c"))
+        log.append([Message(version, MARKS.encode(MarkEntry(name, version, None)), topic=MARKS.topic)])
+        await sleep(1)
+
+        fail(world)
+        await sleep(10)
+        assert told(world) == [(1,)]
