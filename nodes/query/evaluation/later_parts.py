@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.conditions import counting_entries
-from common.query.conditions.condition_tree import EVERYTHING, Builtin, Condition, Subject
+from common.query.conditions.condition_tree import Builtin, Condition, Subject
 from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.grouping.group_by_dimensions import RECORD_KEY, TEXT
 from common.query.pipelines import expressions
@@ -30,7 +30,7 @@ _ADDING = ("sum", "rate", "count")  # LogQL counts the sizes that it adds up, to
 
 
 def counted_by(request: ScanRequest | Tabulate) -> Condition:
-    """Return the condition that the matches of a request must also meet to count. A page lists them all."""
+    """Return the condition that the matches of a request must also meet to count."""
     search = request.search
     match request:
         case Count():
@@ -46,7 +46,7 @@ def counted_by(request: ScanRequest | Tabulate) -> Condition:
             groups = [dimension.value.source for stage in stages if isinstance(stage, Stats) for dimension in stage.by]
             filters = [stage.condition for stage in stages if isinstance(stage, Where)]
             return counting_entries.counted(search, groups, filters)
-    return EVERYTHING
+    return counting_entries.counted(search)
 
 
 def counting(batch: Batch, matches: pa.Array, counted: Condition, budget: TimeBudget) -> pa.Array:

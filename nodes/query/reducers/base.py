@@ -6,11 +6,13 @@ reply fills up, it ends at a *cursor*, an id from which the client's next reques
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from typing import Any, ClassVar, Generic, TypeVar
 
 import pyarrow as pa
 
 from common.protocol.requests_and_replies import BaseScanReply
+from common.query.conditions.condition_tree import Condition
 from common.query.protocol.search import stages_of
 from common.query.protocol.summary_requests import ScanRequest
 from common.query.protocol.tables import Tabulate
@@ -33,8 +35,8 @@ class Reducer(ABC, Generic[RequestT]):
     """Computes one reply from the batches of a scan. A subclass names its request: `class X(Reducer, answers=Read)`.
 
     Attributes:
-        counted: the condition that a match must also meet to count, so that a long entry counts once.
-        adds_up_sizes: it needs the parts that do not count too, and tells them apart by `StagedBatch.counted`.
+        lists_parts: it takes each part of a long entry as a message of its own.
+        adds_up_sizes: it also needs the parts that do not count, and tells them apart by `StagedBatch.counted`.
         cost: its work for a message, in the unit of `search_cost_limits`. A higher cost makes portions smaller.
         condition_cost: the cost of the conditions that it tests besides the search. It counts towards the `limits`.
         reads_texts: it reads most columns, so archived segments are fetched whole.
@@ -49,7 +51,8 @@ class Reducer(ABC, Generic[RequestT]):
     cost = condition_cost = 0
     reads_texts = True
     likely_end = ""
-    adds_up_sizes = reads_all = stops_at_ids = is_overdue = is_last_before_timeout = False
+    lists_parts = adds_up_sizes = False
+    reads_all = stops_at_ids = is_overdue = is_last_before_timeout = False
 
     def __init_subclass__(cls, *, answers: type[RequestT] | None = None) -> None:
         super().__init_subclass__()
@@ -58,9 +61,13 @@ class Reducer(ABC, Generic[RequestT]):
 
     def __init__(self, request: RequestT, limits: ScanLimits) -> None:
         self.request, self.limits = request, limits
-        self.counted = later_parts.counted_by(request)
         self.readability = query_hint_checks.for_readability(request)
         self.omissions = query_hint_checks.for_omissions(request)
+
+    @cached_property
+    def counted(self) -> Condition:
+        """The condition that a match must also meet to count, so that a long entry counts once."""
+        return later_parts.counted_by(self.request)
 
     @abstractmethod
     def add(self, batches: Iterable[Batch]) -> str | None:

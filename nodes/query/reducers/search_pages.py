@@ -19,7 +19,7 @@ class PageReducer(Reducer[Read], answers=Read):
     """The first matches in the requested order."""
 
     reads_texts = False  # only those of the few matches
-    stops_at_ids = True
+    stops_at_ids = lists_parts = True
 
     def __init__(self, request: Read, limits: ScanLimits) -> None:
         super().__init__(request, limits)

@@ -26,7 +26,6 @@ from msgspec.structs import replace
 
 from common import ids
 from common.protocol.requests_and_replies import BaseScanReply, Unmatched
-from common.query.conditions.condition_tree import EVERYTHING
 from common.query.protocol.search import search_cost, stages_of
 from common.query.protocol.summary_requests import ScanRequest
 from nodes.query import reducers
@@ -414,7 +413,7 @@ class Scan:
         """
         reducer = self.reducer
         search = reducer.request.search
-        has_parts = reducer.counted != EVERYTHING and batch.has_parts()
+        has_parts = not reducer.lists_parts and batch.has_parts()
         if has_parts or stages_of(search):
             matches = apply_search_to_batch.meeting_condition(batch, search, limits)
             counted = later_parts.counting(batch, matches, reducer.counted, limits.budget) if has_parts else matches

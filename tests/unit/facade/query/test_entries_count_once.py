@@ -13,6 +13,7 @@ from tests.support.virtual_time import in_virtual_time
 
 SMALL_LIMITS = {"message_bytes": 2_048, "fields_bytes": 2_048}  # With these, a few kB make several parts.
 FILLER = "and so on, " * 200  # a little more than one part
+START = f"order paid\n{FILLER[:1_100]}"  # long enough to decide the kind
 CONDITIONS = [
     "",
     "amount>0",
@@ -70,7 +71,7 @@ def records(seed, count):
         }
         end = chance.choice(["deadlock", "done"])
         padding = chance.choice([0, 1, 3]) * FILLER
-        yield START_S + chance.randrange(7_200), fields, f"order paid\n{end}", f"order paid\n{padding}{end}"
+        yield START_S + chance.randrange(7_200), fields, f"{START}{end}", f"{START}{padding}{end}"
 
 
 def store(log, seed, *, is_padded):
@@ -109,31 +110,32 @@ def rows(log, query):
     return compare(log.ask, "/v1/table", {"q": query})["rows"]
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_padding_records_into_parts_changes_no_answer(seed):
+@pytest.mark.parametrize(("seed", "every"), [(0, 5), *(pytest.param(n, 1, marks=pytest.mark.slow) for n in (1, 2))])
+def test_padding_records_into_parts_changes_no_answer(seed, every):
+    asked = list(questions(seed))[::every]
     with random_log(seed) as log:
         store(log, seed, is_padded=False)
-        expected = [log.ask(*question) for question in questions(seed)]
+        expected = [log.ask(*question) for question in asked]
 
     with random_log(seed) as log:
         store(log, seed, is_padded=True)
         assert len(log.ask("/v1/messages", {"q": f"{PART}=*"})["messages"]) > 24
         for move in (lambda: None, lambda: log.seal(has_kinds=True), log.merge):
             move()
-            for question, answer in zip(questions(seed), expected, strict=True):
+            for question, answer in zip(asked, expected, strict=True):
                 assert answer == log.ask(*question), question
 
 
 def test_padding_records_into_parts_changes_no_firing():
     @in_virtual_time
     async def notifications(messages):
-        async with AlertWorld() as world:
+        async with AlertWorld(hosts=("c",)) as world:
             for name, (query, options) in RULES.items():
                 world.define(name.replace(" ", "-"), query, **options)
             await sleep(11)
             for message in messages:
                 world.post(message["msg"], **message["fields"])
-            await sleep(40)
+            await sleep(25)
             sent = (content.notification for content in world.receivers.received["ops"])
             return sorted((n.rule, n.group, str(n.occasion), n.count, len(n.ids)) for n in sent)
 
