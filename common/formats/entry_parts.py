@@ -5,7 +5,7 @@ ordinary field `level`. `common.query.conditions.counting_entries` keeps them fr
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 LONGEST_ENTRY_BYTES = 1_000_000  # limit on the text of all parts of an entry, unless the collector has sent it
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the entry is in a later request
@@ -19,6 +19,11 @@ def number_of(fields: Mapping[str, object]) -> int:
     """Return which part of its entry a message is, counted from 1. Return 0 for a message that is a whole entry."""
     match = _NUMBER.match(str(fields.get(PART, "")))
     return int(match[1]) if match else 0
+
+
+def may_have_part(encoded_fields: Iterable[str]) -> bool:
+    """False if none of some messages is a part. It takes their fields as JSON, and is much faster than parsing that."""
+    return PART in "".join(encoded_fields)
 
 
 def is_later(part: str) -> bool:

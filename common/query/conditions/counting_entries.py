@@ -8,7 +8,7 @@ Nodes apply this to each request that summarises messages; see `nodes.query.eval
 """
 
 import functools
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -40,7 +40,7 @@ _ANY_PART = Or((Contains(PART, ""), Not(Contains(PART, ""))))  # Every message m
 _NOTHING = Or(())
 
 
-def counted(search: Search, groups: Iterable[Subject] = (), filters: Iterable[Condition] = ()) -> Condition:
+def counted(search: Search, groups: Collection[Subject] = (), filters: Iterable[Condition] = ()) -> Condition:
     """Return the condition that a match of a search must also meet to count.
 
     Args:
@@ -50,7 +50,7 @@ def counted(search: Search, groups: Iterable[Subject] = (), filters: Iterable[Co
     """
     staged = staged_of(search)
     # A query such as `threefold.part=*` asks about the parts themselves.
-    if any(set(subjects(operand)) == {PART} for operand in required_conditions(staged.condition)):
+    if PART in groups or any(set(subjects(operand)) == {PART} for operand in required_conditions(staged.condition)):
         return EVERYTHING
     # An entry has the kind of its first part. A later one would look like an error of a new kind.
     if any(group in (RECORD_KEY, RECORD_KIND) for group in groups):
@@ -88,7 +88,8 @@ def _words_in(condition: Condition) -> tuple[Term, ...]:
     """Return the words, phrases and expressions that a condition looks for, as tests of a message's text alone."""
     wanted = (term for term, is_positive in terms(condition) if is_positive and _searches_text(term))
     words = dict.fromkeys(replace(term, subject=Builtin.TEXT) for term in wanted)
-    return tuple(word for word in words if not word.accepts(""))  # `msg=*` is not a word.
+    # What finds any letter and any digit, as `msg=*` and `.+` do, is not a word.
+    return tuple(word for word in words if not (word.accepts("x") and word.accepts("0")))
 
 
 def _searches_text(term: Term) -> bool:

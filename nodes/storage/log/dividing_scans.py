@@ -543,4 +543,10 @@ def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: s
     # `members` gives the parsed fields, but parses each block as a whole. That pays only if most of the rows are
     # wanted. Otherwise the batch parses the fields of its own rows.
     has_most = 2 * len(order) >= sum(reader.segment.length for reader in readers)
-    return JsonBatch(len(order), lambda name: unsorted(name).take(order), messages, members if has_most else None)
+    return JsonBatch(
+        len(order),
+        lambda name: unsorted(name).take(order),
+        messages,
+        members if has_most else None,
+        may_have_parts=lambda: any(reader.may_have_parts() for reader in readers),
+    )

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.formats.entry_parts import may_have_part
 from common.protocol.log_message import Message, content_bytes
 from nodes.storage.log.ordered_merge import READ_AHEAD
 from nodes.storage.log.reader import Log
@@ -250,4 +251,4 @@ def _batch_of(topic: str, columns: Mapping[str, Sequence[str]]) -> Batch:
     def messages(rows: Sequence[int]) -> list[Message]:
         return [Message(columns["id"][row], columns["msg"][row], columns["fields"][row]) for row in rows]
 
-    return JsonBatch(length, strings, messages)
+    return JsonBatch(length, strings, messages, may_have_parts=lambda: may_have_part(columns["fields"]))

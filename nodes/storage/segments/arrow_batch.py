@@ -22,8 +22,6 @@ from nodes.storage.segments.arrow.json_field_conversion import FieldArrays, offs
 from nodes.storage.segments.index.part_index_reader import PartIndex
 from nodes.storage.segments.search_match_cache import PartMatches
 
-_PART_NAME = f'"{PART}"'.encode()
-
 
 class Run(NamedTuple):
     """A file of a large segment: the id that all its files share, and the indexes of its parts."""
@@ -255,6 +253,7 @@ class JsonBatch(Batch):
         strings: reads "id", "msg", "fields" or "topic" of all messages.
         messages: reads the messages at some indices.
         members: gives their fields faster than parsing would.
+        may_have_parts: returns False if none of them is a part of a long entry, faster than reading `fields` would.
     """
 
     def __init__(
@@ -263,6 +262,7 @@ class JsonBatch(Batch):
         strings: Callable[[str], pa.Array],
         messages: Callable[[Sequence[int]], list[Message]],
         members: Callable[[], FieldArrays] | None = None,
+        may_have_parts: Callable[[], bool] | None = None,
     ) -> None:
         self._length = length
         self._messages = messages
@@ -270,7 +270,7 @@ class JsonBatch(Batch):
         # Each column is read once, when it is first needed. Without `members`, the fields are parsed from their JSON.
         self._array = array = cache(strings)
         self._members = cache(members or (lambda: split(array("fields"))[0]))
-        self._has_members = members is not None
+        self._may_have_parts = may_have_parts
         self._fields: dict[str, pa.Array | None] = {}
         self._levels: pa.Array | None = None
 
@@ -312,8 +312,10 @@ class JsonBatch(Batch):
 
     def has_parts(self) -> bool:
         """Look for the field's name in the JSON first, because a plain count need not parse that."""
-        may_have_name = self._has_members or _PART_NAME in self._array("fields").buffers()[2].to_pybytes()
-        return may_have_name and super().has_parts()
+        if self._may_have_parts:
+            return self._may_have_parts() and super().has_parts()
+        encoded_fields = self._array("fields").buffers()[2] or b""
+        return PART.encode() in bytes(encoded_fields) and super().has_parts()
 
     def levels(self) -> pa.Array:
         """Return the levels; they are kept for the next term."""

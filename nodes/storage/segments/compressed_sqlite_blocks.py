@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
+from common.formats.entry_parts import may_have_part
 from common.protocol.packed_batch import Packed
 from common.protocol.replication import PackedRecords, Record
 from common.topics import STORED_NAME
@@ -51,6 +52,7 @@ if TYPE_CHECKING:
 
 RECORD_BYTES = 280  # A decoded record takes about this much memory besides its content.
 ID_CHARACTERS = 36
+FLAG_BYTES = 200  # A cached boolean takes so much memory, with its key.
 MAX_BINARY_SEARCHES = (
     50  # Up to this many values are found by binary search. For more, one pass over the hashes is quicker.
 )
@@ -350,6 +352,14 @@ class BlockReader(Reader):
             return members, sum(array.get_total_buffer_size() for array in members)
 
         return self._segments.decoded.get((self.segment.name, "members"), load)
+
+    def may_have_parts(self) -> bool:
+        """Return False if no row is a part of a long entry. The result is cached."""
+
+        def load() -> tuple[bool, int]:
+            return may_have_part(self._content.columns["fields"]), FLAG_BYTES
+
+        return self._segments.decoded.get((self.segment.name, "parts"), load)
 
     def columns_within(self, spans: Iterable[Span], names: Sequence[str]) -> list[Sequence[Any]]:
         """Return the named columns of the visible records in `spans`, in the order of arrival.

@@ -1,13 +1,22 @@
 """A long entry is stored in parts, and is still one record for counts, statistics, tables, LogQL and rules."""
 
+import itertools
 import random
 from asyncio import sleep
 
 import pytest
 
+from common import ids
 from common.formats.entry_parts import PART
+from common.protocol.log_message import Message, canonical
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.protocol.summary_requests import Count
+from nodes.query.query_engine import Scanner
+from nodes.storage.value_types import SegmentLimits
 from tests.support.alert_world import AlertWorld
 from tests.support.ingest import http_with
+from tests.support.nodes.journals import range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.nodes.shortcuts import START_S, compare, random_log
 from tests.support.virtual_time import in_virtual_time
 
@@ -22,6 +31,7 @@ CONDITIONS = [
     "-level=debug -service=cart",
     "level>=error OR @record(status)>=500",
     "@service=shop took<50",
+    'amount>0 msg~".+"',
     "paid",  # in the first part
     "deadlock",  # in the last part
     "level=error deadlock",
@@ -214,3 +224,14 @@ def test_parts_are_found_among_more_fields_than_an_index_lists():
         log.seal()
 
         assert [["info", 31]] == rows(log, "| stats count() by @level")
+
+
+async def test_parts_are_found_in_a_block_of_unsealed_messages():
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=SegmentLimits(block_rows=3))
+    fields = [{}, {PART: "1/2"}, {PART: "2/2"}]
+    messages = [Message(ids.id_at(START_S * 10**9, at), "text", canonical(some)) for at, some in enumerate(fields)]
+    await journal.commit([range_of(messages)], None)
+
+    reply = await Scanner(journal).scan(Count(step_ms=ALL_MS))
+
+    assert [2] == [step.messages for step in reply.steps]
