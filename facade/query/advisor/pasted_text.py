@@ -49,12 +49,14 @@ _PIECE = re.compile(
     # the test of a field, such as `status>=500`
     | (?P<condition> (?P<field> @\w+\([^()]*\) | @?\w[\w.-]*+ ) \s*
         (?P<operator> !?~ | != | [<>]=?(?!\S*>) | ==?(?!>) ) \s* (?P<operand> (?:\([^()]*\)|"[^"]*"|\S)+ ) )
+    # a phrase
+    | "[^"]*"(?!\s*[:=]) \S*
     # a label and its value, as in JSON, YAML or prose
     | [^\w\s]*? (?P<name> [^\W\d][\w.-]*+ )
         (?P<mark> \\?[{_QUOTES}*\]]*+ \s*+ (?: :(?![/\\:]) | =>? | (?=\#) ) \**+ \s*+ )
         (?P<value> \#?\s*+ (?:"[^"]*"|[^\s,{{]|,(?![{_QUOTES}\\]))++ (?<!:) ,? )
-    # a phrase or a word; a brace ends it, because a nested name may follow
-    | "[^"]*"(?!\s*:) \S* | [^\s{{]+ \{{? | \{{
+    # a word; a brace ends it, because a nested name may follow
+    | [^\s{{]+ \{{? | \{{
     """,
     re.VERBOSE,
 )
@@ -63,6 +65,7 @@ _DELIMITERS = re.compile(r"""[\s"`,;&|=<>()\[\]{}\\]|'(?![\w.+-]*@)""")  # o'bri
 # An empty answer to such a query is no sign of pasted text.
 _OTHER_LANGUAGE = re.compile(
     r'(?i)\A(?:select|where) |\{ ?[\w.]+ ?[=!]~?"|\|[=~]|\w:[\[(<>]| (?:in ?[(\[]|like |between )'
+    r"|(?<![^\s(])[!+][^\W\d]|&&|\|\||\w:\S*\?"
 )
 _STAGES = re.compile(rf"\|\s*(?:{'|'.join(stages.by_keyword())})\b.*", re.DOTALL)
 
@@ -148,8 +151,7 @@ def correction(
         has_matches = _is_valid(typed, services) and log.finds(typed)
     if has_matches and not may_apply(text, has_matches=True):
         return None
-    # `'4711'` is not translated, because `"4711"` also finds longer numbers.
-    if rewritten and not is_one_value(typed) and log.finds(_split(rewritten.query)[0]) is not False:
+    if rewritten and _is_better(rewritten, typed, log):
         return None
 
     for search, explanation, is_certain in _readings(typed, log):
@@ -169,6 +171,16 @@ def correction(
                 may_run = is_certain and bool(is_found) and has_matches is False
                 return Correction(CorrectedQuery(query, {}, explanations, is_table), may_run)
     return None
+
+
+def _is_better(rewritten: CorrectedQuery, typed: str, log: StoredLog) -> bool:
+    """True if the translation of a search is to be suggested, rather than one of its readings."""
+    if is_one_value(typed):  # `'4711'` would become `"4711"`, which also finds longer numbers.
+        return False
+    translated, _ = _split(rewritten.query)
+    has_identifier = bool(_word(_visible(typed.replace(":", " "), "")).identifiers)
+    may_be_pasted = has_identifier or may_apply(translated, has_matches=False)
+    return not may_be_pasted or log.finds(translated) is not False
 
 
 def _is_valid(query: str, services: QueryServices) -> bool:
@@ -276,7 +288,7 @@ def _word(typed: str) -> _Piece:
     words = [_value_in(word) for word in _DELIMITERS.split(value)]
     identifiers = [_term_for(word) for word in words if _is_identifier(word)]
     if typed in ("*", f'"{value}"'):
-        return _Piece(typed, identifiers, is_pasted=" #" in value)
+        return _Piece(typed, identifiers, is_pasted=bool(identifiers and re.search("#|: ", value)))
     if identifiers and len(words) > 1:  # as in `Order(id=4711)`
         return _Piece(_term_for(value), identifiers, is_pasted=True, has_foreign_label=True)
     if typed == value:

@@ -65,8 +65,12 @@ def test_there_is_none_that_finds_lines_about_something_else(get, typed):
     assert "suggestion" not in get("messages", q=typed)
 
 
-def test_a_query_in_another_language_keeps_its_conditions(get):
-    assert "status>=500" in get("suggestion", q="status:[500 TO 599] 100119")["suggestion"]
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [("status:[500 TO 599] 100119", "(status>=500 status<=599) 100119"), ("100120 !failed", "100120 -failed")],
+)
+def test_a_query_in_another_language_keeps_its_conditions_although_it_finds_nothing(get, typed, meant):
+    assert meant == get("suggestion", q=typed)["suggestion"]
 
 
 def test_a_table_keeps_its_stages(get):
