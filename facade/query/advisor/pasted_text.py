@@ -67,6 +67,7 @@ _OTHER_LANGUAGE = re.compile(
     r'(?i)\A(?:select|where) |\{ ?[\w.]+ ?[=!]~?"|\|[=~]|\w:[\[(<>]| (?:in ?[(\[]|like |between )'
     r"|(?<![^\s(])[!+][^\W\d]|&&|\|\||\w:\S*\?"
 )
+_NEEDLESS_PARENTHESES = re.compile(r"(?<!\S)(?<!NOT )(?<!= )\(((?:[^()]|\([^()]*\))*+)\)(?!\S)")
 _STAGES = re.compile(rf"\|\s*(?:{'|'.join(stages.by_keyword())})\b.*", re.DOTALL)
 
 
@@ -161,9 +162,9 @@ def correction(
             query = f"{candidate} {later_stages}".strip()
             if not _is_valid(query, services):
                 continue
-            # In a large log, one of the two searches may run out of time. The reading is then only offered.
             changed_matches = f"(({candidate}) -({typed})) OR (({typed}) -({candidate}))"
             is_found = log.finds(f"{filters}({changed_matches if has_matches else candidate})")
+            # In a large log, one of the two searches may run out of time. The reading is then only offered.
             if is_found or (is_found is None and is_certain and has_matches is False):
                 outlined = outline(query, has_topics=services.has_topics, formats=services.formats)
                 is_table = outlined.table is not None if reads_stages else outlined.is_computed
@@ -225,6 +226,7 @@ def _unwrapped(text: str, log: LogFacts) -> Iterator[_Reading]:
     """Yield a text without its punctuation, and then only its identifiers. Yield nothing for an ordinary query."""
     if re.search(r"\(.* OR .*\)", text):  # These parentheses are syntax, so they must stay.
         return
+    text = quote_masking.revealed(_NEEDLESS_PARENTHESES.sub(r"\1", quote_masking.hidden(text)))
     pieces = [_piece_of(match, log) for match in _PIECE.finditer(text)]
     if not any(piece.is_pasted for piece in pieces):
         return

@@ -59,7 +59,7 @@ def test_the_suggestion_has_the_value_without_what_was_copied_along(get, pasted,
 
 
 @pytest.mark.parametrize(
-    "typed", ["Order #999999.", "Order #100.", "level=error 100119,", "timeout 100119", "db:5432", "shipped,"]
+    "typed", ["Order #999999.", "Order #100.", "(level=error) 100119,", "timeout 100119", "db:5432", "shipped,"]
 )
 def test_there_is_none_that_finds_lines_about_something_else(get, typed):
     assert "suggestion" not in get("messages", q=typed)
