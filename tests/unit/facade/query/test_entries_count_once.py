@@ -228,6 +228,7 @@ def test_parts_are_found_among_more_fields_than_an_index_lists():
 
 async def test_parts_are_found_in_a_block_of_unsealed_messages():
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=SegmentLimits(block_rows=3))
+    journal.maintenance.sealing = True  # Otherwise it makes no blocks.
     fields = [{}, {PART: "1/2"}, {PART: "2/2"}]
     messages = [Message(ids.id_at(START_S * 10**9, at), "text", canonical(some)) for at, some in enumerate(fields)]
     await journal.commit([range_of(messages)], None)
