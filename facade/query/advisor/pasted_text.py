@@ -71,7 +71,7 @@ _NEEDLESS_PARENTHESES = re.compile(r"(?<!\S)(?<!NOT )(?<!= )\(((?:[^()]|\([^()]*
 _STAGES = re.compile(rf"\|\s*(?:{'|'.join(stages.by_keyword())})\b.*", re.DOTALL)
 
 
-class _Reading(NamedTuple):
+class _PasteReading(NamedTuple):
     """A search that a pasted text may stand for. It `is_certain` if it cannot be about anything else."""
 
     search: str
@@ -79,7 +79,7 @@ class _Reading(NamedTuple):
     is_certain: bool
 
 
-class _Piece(NamedTuple):
+class _PastedPiece(NamedTuple):
     """A word of a text, or a name with its value.
 
     Attributes:
@@ -200,7 +200,7 @@ def _split(query: str) -> tuple[str, str]:
     return query[:end].strip(" \t\r\n"), query[end:]
 
 
-def _readings(typed: str, log: LogFacts) -> Iterator[_Reading]:
+def _readings(typed: str, log: LogFacts) -> Iterator[_PasteReading]:
     """Yield the different readings of a search, from the most literal one."""
     seen = {re.sub(r"(?a)\s+", " ", typed), ""}
     # A no-break space between digits usually separates thousands. An invisible character may stand for a space.
@@ -211,7 +211,7 @@ def _readings(typed: str, log: LogFacts) -> Iterator[_Reading]:
         unwrapped = list(_unwrapped(text, log))
         # The text as it is would find only the lines that happen to have its punctuation.
         is_wrapped = any(reading.is_certain and reading.search != text for reading in unwrapped)
-        for reading in unwrapped if is_wrapped else [_Reading(text, _INVISIBLE, is_certain=True), *unwrapped]:
+        for reading in unwrapped if is_wrapped else [_PasteReading(text, _INVISIBLE, is_certain=True), *unwrapped]:
             if reading.search not in seen:
                 seen.add(reading.search)
                 yield reading
@@ -222,7 +222,7 @@ def _visible(text: str, filler: str) -> str:
     return " ".join(unicodedata.normalize("NFKC", without_invisible(text, filler).replace("№", "#")).split())
 
 
-def _unwrapped(text: str, log: LogFacts) -> Iterator[_Reading]:
+def _unwrapped(text: str, log: LogFacts) -> Iterator[_PasteReading]:
     """Yield a text without its punctuation, and then only its identifiers. Yield nothing for an ordinary query."""
     if re.search(r"\(.* OR .*\)", text):  # These parentheses are syntax, so they must stay.
         return
@@ -235,23 +235,23 @@ def _unwrapped(text: str, log: LogFacts) -> Iterator[_Reading]:
 
     # Another program's label is rarely the log's, and with it a search would miss most lines about the identifier.
     if not any(piece.has_foreign_label for piece in pieces):
-        yield _Reading(" ".join(terms), _PUNCTUATION, is_certain=all(piece.is_certain for piece in pieces))
+        yield _PasteReading(" ".join(terms), _PUNCTUATION, is_certain=all(piece.is_certain for piece in pieces))
     if identifiers:
         kept = (term for piece in pieces for term in ([piece.term] if piece.is_condition else piece.identifiers))
         missing = [f"No message has a field {piece.missing_field}." for piece in pieces if piece.missing_field]
-        yield _Reading(" ".join(kept), " ".join([*missing, _LABEL]), is_certain=False)
+        yield _PasteReading(" ".join(kept), " ".join([*missing, _LABEL]), is_certain=False)
     if len(identifiers) > 1 and identifiers == [word for word in map(_value_in, _DELIMITERS.split(text)) if word]:
-        yield _Reading(" OR ".join(identifiers), _LIST, is_certain=False)
+        yield _PasteReading(" OR ".join(identifiers), _LIST, is_certain=False)
 
 
-def _piece_of(match: re.Match[str], log: LogFacts) -> _Piece:
+def _piece_of(match: re.Match[str], log: LogFacts) -> _PastedPiece:
     """Interpret a match of _PIECE, which is syntax, a name with a value, or a word."""
     typed = match[0]
     name = match["field"] or match["name"]
     mark = match["operator"] or match["mark"]
     wrapped = match["operand"] or match["value"] or ""
     if match["syntax"] or (match["condition"] and (mark not in ("=", "==") or wrapped.startswith("("))):
-        return _Piece(typed, is_condition=True)
+        return _PastedPiece(typed, is_condition=True)
     value = _value_in(wrapped)
     if not value:
         return _word(typed)
@@ -266,16 +266,16 @@ def _piece_of(match: re.Match[str], log: LogFacts) -> _Piece:
     test = f"{name}={_term_for(value)}"
     is_like_query = typed.startswith(name) and wrapped in (value, f'"{value}"') and (match["condition"] or mark == ":")
     if is_like_query and (is_field or not is_identifier):
-        return _Piece(typed if match["condition"] else test, is_condition=True)
+        return _PastedPiece(typed if match["condition"] else test, is_condition=True)
     if is_identifier:
-        return _Piece(
+        return _PastedPiece(
             test,
             _word(wrapped).identifiers,
             is_pasted=True,
             has_foreign_label=not is_field,
             missing_field=name if match["condition"] and not is_field else "",
         )
-    return _Piece(
+    return _PastedPiece(
         test if is_field else f"{_term_for(name)} {_term_for(value)}",
         _word(wrapped).identifiers,
         is_condition=is_field and bool(match["condition"]),
@@ -284,19 +284,19 @@ def _piece_of(match: re.Match[str], log: LogFacts) -> _Piece:
     )
 
 
-def _word(typed: str) -> _Piece:
+def _word(typed: str) -> _PastedPiece:
     """Interpret a word, a phrase, or mere punctuation."""
     value = _value_in(typed)
     words = [_value_in(word) for word in _DELIMITERS.split(value)]
     identifiers = [_term_for(word) for word in words if _is_identifier(word)]
     if typed in ("*", f'"{value}"'):
-        return _Piece(typed, identifiers, is_pasted=bool(identifiers and re.search("#|: ", value)))
+        return _PastedPiece(typed, identifiers, is_pasted=bool(identifiers and re.search("#|: ", value)))
     if identifiers and len(words) > 1:  # as in `Order(id=4711)`
-        return _Piece(_term_for(value), identifiers, is_pasted=True, has_foreign_label=True)
+        return _PastedPiece(_term_for(value), identifiers, is_pasted=True, has_foreign_label=True)
     if typed == value:
-        return _Piece(typed, identifiers)
+        return _PastedPiece(typed, identifiers)
     # Around an ordinary word, as in `[error]` or `close()`, the punctuation may have been meant.
-    return _Piece(
+    return _PastedPiece(
         value and _term_for(value), identifiers, is_pasted=True, is_certain=not value or _is_identifier(value)
     )
 
