@@ -184,14 +184,14 @@ def test_a_batch_stores_what_it_can_and_names_the_rest(ada, monkeypatch):
 
 
 def test_a_batch_that_meets_an_outage_says_what_it_has_stored(system, ada, monkeypatch):
-    write = replicated_objects.write
+    write = replicated_objects.write_together
 
     def write_and_fail(*arguments, **options):
         write(*arguments, **options)
         for node in NODES:
             system.transport.kill(node)
 
-    monkeypatch.setattr(replicated_objects, "write", write_and_fail)
+    monkeypatch.setattr(replicated_objects, "write_together", write_and_fail)
     batch = ada.request("POST", "/batch", {"decisions": [decision(kind) for kind in "abc"]}).json
 
     assert 1 == len(batch["undo"])
