@@ -105,14 +105,13 @@ class _PastedPiece(NamedTuple):
 def may_apply(query: str, *, has_matches: bool) -> bool:
     """Check without the log whether a query has anything that may have been copied along with a value.
 
-    A query with matches may be a piece of a line, so it is left alone unless it is one value. `4711,` finds only the
-    lines that happen to have a comma there. But `[4711]` is how one asks for a process.
+    A query with matches is left alone, unless one value has fallen into several terms, as `"4711",` does.
     """
     if len(query) > MAX_CHARACTERS:
         return False
     typed, _ = _split(query)
     if has_matches:
-        return is_one_value(typed) and not typed.startswith("[")
+        return bool(re.search(r'\S\s+\S|\A".*".', typed)) and is_one_value(typed)
     return any(_readings(typed, LogFacts()))
 
 
