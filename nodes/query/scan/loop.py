@@ -166,9 +166,7 @@ class Scan:
     @hook
     def is_summarised(self, part: PartIndex) -> bool:
         """True if the scan reads no rows for a batch that is this whole part. A portion can have many of those."""
-        if stages_of(self.reducer.request.search) or part.may_have_parts():  # An index counts each part of an entry.
-            return False
-        return self.reducer.is_summarised(part)
+        return not stages_of(self.reducer.request.search) and self.reducer.is_summarised(part)
 
     @hook
     def is_quick(self, _part: PartIndex, /) -> bool:
