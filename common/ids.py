@@ -7,6 +7,7 @@ delay of its arrival) and a counter (50 bits). The functions at the end compute 
 """
 
 import functools
+import hashlib
 import secrets
 import struct
 import time
@@ -14,7 +15,7 @@ import uuid
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
-from itertools import repeat
+from itertools import count, repeat
 from operator import add
 
 import uuid_utils
@@ -64,6 +65,16 @@ def consecutive(make_id: Callable[[], str] = new_id) -> Iterator[str]:
     while True:
         yield (first := make_id())
         yield from map(add, repeat(first[:-3]), _last_digits()[int(first[-3:], 16) + 1 :])
+
+
+def derived_series(message_id: str) -> Iterator[str]:
+    """Yield an id, and then increasing ones of the same time that depend only on it.
+
+    The next ids may be taken, so the series jumps by a distance that is as good as random.
+    """
+    yield message_id
+    distance = 1 << 40 | int.from_bytes(hashlib.sha256(message_id.encode()).digest()[:5])
+    yield from (str(uuid.UUID(int=number % (1 << 128))) for number in count(uuid.UUID(message_id).int + distance))
 
 
 @functools.cache

@@ -11,14 +11,20 @@ LONGEST_ENTRY_BYTES = 1_000_000  # limit on the text of all parts of an entry, u
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the entry is in a later request
 ENTRY = "threefold.entry"  # a hash that all parts of an entry share; older parts lack it
 LATER_PART = "^(?:[2-9]|[1-9][0-9]+)/"  # matches the value of PART in all parts but the first; also valid for RE2
+ANY_PART = "^([1-9][0-9]{0,9})/"  # the same for all parts
 
-_NUMBER = re.compile("([1-9][0-9]{0,9})/")
+_NUMBER = re.compile(ANY_PART)
 
 
 def number_of(fields: Mapping[str, object]) -> int:
     """Return which part of its entry a message is, counted from 1. Return 0 for a message that is a whole entry."""
     match = _NUMBER.match(str(fields.get(PART, "")))
     return int(match[1]) if match else 0
+
+
+def total_of(fields: Mapping[str, object]) -> str:
+    """Return the number of parts that a part states for its entry, or "?"."""
+    return str(fields[PART]).partition("/")[2]
 
 
 def is_later(part: str) -> bool:

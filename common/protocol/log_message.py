@@ -16,6 +16,7 @@ from common.topics import STORED_NAME, Topic
 VECTOR_ENTRIES = 10_000
 MESSAGE_BYTES = 65_536  # limit on one text in UTF-8; a log line with a long stack trace is below 10 kB
 FIELDS_BYTES = 65_536  # limit on the fields of one message as JSON in UTF-8; `[limits] fields_bytes` may be lower
+MOST_FIELDS = 256  # limit on the number of fields of one message; `[limits] fields` may be lower
 NAME_CHARACTERS = 128  # limit on the name of a field
 KEY_CHARACTERS = 255  # limit on an idempotency key
 

@@ -8,14 +8,15 @@ Uploads, single posts, the collector, imports and the dry run all use this modul
 Masking follows parsing, because it needs the fields that a line holds. It precedes encoding, because a truncated secret
 could no longer be recognised. Dropping comes last, so a drop query sees what a search would see, and cannot be used to
 guess a masked value. A record that is too long for one message is split into parts, but masks and drop queries see it
-whole.
+whole. The masks also do so if the parts arrive again; see `resent_parts`.
 
 The steps are generators, which hold a few hundred records at a time. A protocol may vary single steps, but not their
 order; see `protocol_steps`.
 """
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+import uuid
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, cast
 
@@ -23,11 +24,14 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import FatalError
-from common.formats.entry_parts import LONGEST_ENTRY_BYTES
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES, number_of
+from common.formats.unwrap_inner_message import as_unicode
 from common.protocol.log_message import Message
 from common.query.values.text_normalisation import LAYOUT
 from facade.client.write_outcomes import Dropped
-from facade.ingest.encoding.fields import FieldEncoder, may_have_lost
+from facade.ingest import resent_parts
+from facade.ingest.encoding.fields import FieldEncoder, exceeds, may_have_lost
+from facade.ingest.encoding.hidden_fields import NoteWriter
 from facade.ingest.encoding.message_maker import Converted, MessageMaker, Split, StorableTimes
 from facade.ingest.encoding.record_splitting import Divider
 from facade.ingest.filters.dropping_records import Offload
@@ -40,7 +44,7 @@ from facade.ingest.parsing.batch_parsing import BatchReader
 from facade.ingest.protocol_steps import ProtocolSteps
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.protocols.collector_chunks import ChunkReader
-from facade.ingest.record_types import ExactRecord, Item, LogRecord, ParsedBatch, gathered
+from facade.ingest.record_types import NO_FIELDS, ExactRecord, Item, LogRecord, ParsedBatch, gathered
 
 Encoded = Converted | Dropped | None  # None is a blank line.
 
@@ -101,6 +105,7 @@ class IngestPipeline:
         if self._options.reads_lines:
             items = self._reader(self._maker.storable_ns(self._topic)).read_all(items)
             items = TimeSettler(self._options.timestamps).settled(items, time.time_ns())
+        items = self._with_joined_masks(items)
         for masker in self._filter.maskers:
             items = masker.masked_items(items)
         return self._filter.sifted(self._encoded(items, self._parts))
@@ -119,32 +124,46 @@ class IngestPipeline:
         is_dropped = self._filter.drops(message.msg, message.fields)
         return SingleMessage(message, is_masked=masked != record, is_dropped=is_dropped)
 
-    def imported(self, message: Message, adapter_steps: Iterable[ProtocolSteps] = ()) -> Message:
-        """Apply the topic's masks to a message that is imported from an export. The message keeps its id.
+    def imported(
+        self, entry: Sequence[Message], adapter_steps: Sequence[ProtocolSteps] = (), without: Collection[str] = ()
+    ) -> list[Message]:
+        """Apply the topic's masks to a message of an export, or to the parts of one entry in their order.
 
-        Raises FatalError if it has notes that none of `adapter_steps` can read, because they might hide a secret.
+        The messages keep their ids. What no longer fits them goes into further parts, whose ids are derived from these.
+        The masks also see the parts whose ids are in `without`, but the result has none of their text.
+
+        Raises FatalError if a message has notes that none of `adapter_steps` can read: they might hide a secret.
         """
+        rows = [row for row, message in enumerate(entry) if message.id not in without]
+        if not self._filter.maskers or not rows:
+            return [entry[row] for row in rows]
+        records, all_notes = zip(*(_restored(message, adapter_steps) for message in entry), strict=True)
+        is_part = bool(number_of(records[0].fields))
+        masked = resent_parts.masked(records, self._filter.maskers) if is_part else [self._masked(records[0])]
+        if masked == list(records):
+            return [entry[row] for row in rows]
+
+        limits = self._maker.limits
+        if is_part:
+            parts = [resent_parts.Part(row, uuid.UUID(entry[row].id).int, records[row].fields) for row in rows]
+            masked = resent_parts.refitted(parts, [masked[row] for row in rows], limits, NO_FIELDS)
+        results = []
+        for row, record in zip(rows, masked, strict=True):
+            message = entry[row]
+            if (original := record.original()) and exceeds([as_unicode(original[0])], limits.message_bytes):
+                record = replace(record, text=original[0])  # noqa: PLW2901 (The parts of a pushed line add up to it.)
+            pieces = Divider(limits, record.shared, NO_FIELDS).parts(replace(record, key=message.id))
+            for part_id, piece in zip(ids.derived_series(message.id), pieces, strict=False):
+                results.append(self._stored_as(message._replace(id=part_id), piece, all_notes[row]))
+        return results
+
+    def masked_again(self, message: Message, adapter_steps: Sequence[ProtocolSteps]) -> Message:
+        """Apply today's masks to a single stored message, to compare it with a retry. Raises like `imported`."""
         if not self._filter.maskers:
             return message
-
-        # Rebuild the record as it arrived, which may include an original line that only its notes describe.
-        record = stored_record(message.msg, message.fields)
-        notes = None
-        for steps in adapter_steps:
-            if restored := steps.restored(record, message):
-                record, notes = restored, steps.notes()
-        if LAYOUT in record.fields:
-            raise FatalError(f"the message {message.id} has notes that cannot be masked without its protocol's adapter")
-
-        masked = record
-        for masker in self._filter.maskers:
-            masked = masker.masked(masked)
-        if masked == record:
-            return message
-        text, fields = FieldEncoder(self._maker.limits).encode_one(masked.text, {**masked.shared, **masked.fields})
-        if notes:  # The old notes may have a copy of the secret, so they are written anew.
-            text, fields = notes.of_record(masked, text, fields, ids.time_ns(message.id))
-        return message._replace(msg=text, fields=fields)
+        record, notes = _restored(message, adapter_steps)
+        masked = self._masked(record)
+        return message if masked == record else self._stored_as(message, masked, notes)
 
     def collected_parts(self, request: ChunkReader) -> Iterator[ParsedBatch]:
         """Parse and mask the records of the collector. `collected_messages` takes the result, a piece at a time.
@@ -170,6 +189,8 @@ class IngestPipeline:
             # Chain the lazy steps: parse, settle ambiguous times, sample, correct old times, mask, and divide.
             batches = gathered(map(reader.parsed, section.records), ParsedBatch)
             batches = section.dater.dated(section.sampled(section.settled(batches)))
+            items = self._with_joined_masks(batches)
+            batches = (item if isinstance(item, ParsedBatch) else ParsedBatch.of([item]) for item in items)
             for masker in maskers:
                 batches = map(partial(masker.masked_batch, has_random_keys=True), batches)
             yield from section.divided(batches, divider)
@@ -197,6 +218,22 @@ class IngestPipeline:
         """
         return self._filter.sifted(self._encoded(records))
 
+    def _with_joined_masks(self, items: Iterable[Item]) -> Iterator[Any]:
+        """Mask the records that arrive as parts together. They then pass the masks again, like any other record."""
+        return resent_parts.masked_in_upload(items, self._filter.maskers, self._maker.limits, self._filter.defaults)
+
+    def _masked(self, record: LogRecord) -> LogRecord:
+        for masker in self._filter.maskers:
+            record = masker.masked(record)
+        return record
+
+    def _stored_as(self, message: Message, record: LogRecord, notes: NoteWriter | None) -> Message:
+        """Return a message with the text and the fields of a record."""
+        text, fields = FieldEncoder(self._maker.limits).encode_one(record.text, {**record.shared, **record.fields})
+        if notes:  # The old notes may have a copy of the secret, so they are written anew.
+            text, fields = notes.of_record(record, text, fields, ids.time_ns(message.id))
+        return message._replace(msg=text, fields=fields)
+
     def _reader(self, storable_ns: StorableTimes) -> BatchReader:
         """Create the parser for this upload. A protocol may have its own, with a fast path if the masks allow it."""
         options = self._options
@@ -222,3 +259,15 @@ class IngestPipeline:
     def _encoded(self, items: Iterable[Item], split: Split | None = None) -> Iterator[Converted | None]:
         notes = self._options.steps.notes()
         return self._maker.batches(items, self._token, self._filter.defaults, self._topic, notes, split=split)
+
+
+def _restored(message: Message, adapter_steps: Iterable[ProtocolSteps]) -> tuple[LogRecord, NoteWriter | None]:
+    """Rebuild a record as it arrived, which may include an original line that only its notes describe."""
+    record = stored_record(message.msg, message.fields)
+    notes = None
+    for steps in adapter_steps:
+        if restored := steps.restored(record, message):
+            record, notes = restored, steps.notes()
+    if LAYOUT in record.fields:
+        raise FatalError(f"the message {message.id} has notes that cannot be masked without its protocol's adapter")
+    return record, notes

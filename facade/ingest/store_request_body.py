@@ -419,7 +419,7 @@ class Upload:
 
 def _masked_again(maker: MessageMaker, filters: Filters, options: FormatOptions, stored: Message) -> Message:
     """Apply today's masks to a stored message. It gets its own pipeline, because maskers remember earlier records."""
-    return IngestPipeline(maker, filters, options, topic=stored.topic).imported(stored, [options.steps])
+    return IngestPipeline(maker, filters, options, topic=stored.topic).masked_again(stored, [options.steps])
 
 
 def _request_sized_groups(batches: Iterable[ParsedBatch]) -> Iterator[Iterator[ParsedBatch]]:

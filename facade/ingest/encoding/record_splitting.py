@@ -7,14 +7,14 @@ as `name: value`. All parts have the time of the record and its small fields, so
 
 import hashlib
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Annotated, Any
 
 import msgspec
 
 from common.config import Limits
-from common.formats.entry_parts import ENTRY, PART
+from common.formats.entry_parts import ENTRY, PART, number_of, total_of
 from common.formats.lossless_values import Numeral, unique
 from common.formats.unwrap_inner_message import as_unicode, layers
 from common.protocol.log_message import NAME_CHARACTERS, canonical
@@ -42,6 +42,7 @@ from facade.ingest.record_types import Dated, LogRecord, ParsedBatch, Reading
 SMALL_BYTES = 1_024  # fields up to this size are kept in their order, and larger ones from the smallest on
 SPARE_FIELDS, SPARE_BYTES = 4, 256  # for PART, ENTRY, CUT or a level, and a time that cannot be stored
 EXCERPT_BYTES = 16_384  # The first part keeps so much of a stack trace that is too large for its field.
+SHORTEST_CUT_WORD = 12  # bytes; a part that ends in a shorter word was not cut within that word
 STEM_CHARACTERS = NAME_CHARACTERS - 4  # a longer name has no room for a suffix such as _2
 
 
@@ -132,17 +133,7 @@ class Divider:
         # The text is cut into pieces. The fields that do not fit follow it as further text.
         most_bytes = self._limits.message_bytes
         leaves = list(_paced(leaves_of(record.fields)))  # the fields with their dotted names
-        first_fields = record.fields
-        lines: list[tuple[str, str]] = []
-
-        # If the shared fields alone fill a message, fields are not moved into the text, or every line would be split.
-        has_room = self._free_fields > 0 and self._free_bytes > 0
-        if has_room and not self._are_stored_whole(record.fields, leaves):
-            first_fields, too_large = self._choose_fitting_fields(leaves, self._free_bytes)
-            lines = _as_lines(too_large, record.text)
-            if lines and len(first_fields) < self._free_fields:
-                first_fields = {**first_fields, **self._excerpt_of_trace(too_large, first_fields)}
-
+        first_fields, lines = self._fields_and_lines(record, leaves)
         kept_text, moved_fields, cut_names = _within(self._entry_bytes, record.text, lines)
         texts = [*_pieces(kept_text, most_bytes), *_pieces(moved_fields, most_bytes)] or [""]
         if cut_names:
@@ -156,9 +147,15 @@ class Divider:
         if not before and self._drops(record):
             return
 
+        # A part that has arrived again and is too long becomes several, which are numbered from its own number on.
+        if is_whole and (own_number := number_of(record.fields)):
+            before = own_number - 1
+            is_cut = total_of(record.fields) != str(own_number)
+            entry = str(record.fields.get(ENTRY, ""))
+
         # The later parts repeat only the small fields, so that a search by service finds them too.
         repeated_fields = self._repeated_fields(record, leaves)
-        entry = _hash_of(record) if entry is None else entry
+        entry = hash_of(record) if entry is None else entry
         link = {ENTRY: entry} if entry else {}  # If the earlier parts have no hash, these must not have one either.
         total = "?" if is_cut else before + len(texts)
         for number, text in enumerate(texts, 1):
@@ -171,6 +168,13 @@ class Divider:
             part.join(text)  # A protocol that keeps the original line now keeps the part instead.
             yield part
 
+    def without_excess_fields(self, record: LogRecord) -> tuple[Mapping[str, Any], list[str]]:
+        """Return the fields of a record that fit a message, and a line of text for each of the others."""
+        if self._encoder.encode_ordinary(["-"], [record.fields]):
+            return record.fields, []
+        fields, lines = self._fields_and_lines(record, list(_paced(leaves_of(record.fields))))
+        return fields, [line for _, line in lines]
+
     def cut_record(self, record: LogRecord, parts: int, *, is_in_line: bool, entry: str | None = None) -> CutRecord:
         """Return the state that a later request needs to continue a record of which `parts` parts are stored.
 
@@ -180,8 +184,22 @@ class Divider:
         if not parts:
             return CutRecord(1, 0, "{}", is_in_line, is_dropped=True)
         fields = json_of(self._repeated_fields(record, list(_paced(leaves_of(record.fields)))))
-        entry = _hash_of(record) if entry is None else entry
+        entry = hash_of(record) if entry is None else entry
         return CutRecord(parts, max(ns_of(record.time), 0), as_unicode(fields), is_in_line, entry=entry)
+
+    def _fields_and_lines(
+        self, record: LogRecord, leaves: list[Leaf]
+    ) -> tuple[Mapping[str, Any], list[tuple[str, str]]]:
+        """Return the fields that a record's first part keeps, and the names and lines of those that become text."""
+        # If the shared fields alone fill a message, fields are not moved into the text, or every line would be split.
+        has_room = self._free_fields > 0 and self._free_bytes > 0
+        if not has_room or self._are_stored_whole(record.fields, leaves):
+            return record.fields, []
+        fields, too_large = self._choose_fitting_fields(leaves, self._free_bytes)
+        lines = _as_lines(too_large, record.text)
+        if lines and len(fields) < self._free_fields:
+            fields |= self._excerpt_of_trace(too_large, fields)
+        return fields, lines
 
     def _repeated_fields(self, record: LogRecord, leaves: list[Leaf]) -> dict[str, Any]:
         """Choose the fields that are repeated in each later message when an oversized record is split into several.
@@ -259,7 +277,7 @@ class Divider:
         return unique([leaves[index] for index in sorted(kept_indexes)]), left_out
 
 
-def _hash_of(record: LogRecord) -> str:
+def hash_of(record: LogRecord) -> str:
     """Return the value of ENTRY. It depends only on the record, so a retry gives its missing parts the same one."""
     content = as_unicode(f"{record.key} {record.text} {json_of(dict(record.fields))} {json_of(dict(record.shared))}")
     return hashlib.sha256(content.encode()).hexdigest()[:16]
@@ -290,6 +308,51 @@ def word_end(data: bytes) -> int:
     continuation_bytes = bytes(range(0x80, 0xC0))  # a character of UTF-8 ends with up to three of them
     last_character = len(data.rstrip(continuation_bytes)) - 1
     return max(1, len(data) - 4, last_character)
+
+
+def with_line_ends(texts: Sequence[str]) -> list[str]:
+    """Return the texts of consecutive parts so that they add up to their entry.
+
+    `word_end` cuts after a line break, a blank or a comma, or else within a word that fills half of a part. Any other
+    part has ended a line, as before the fields that follow the entry's text, and gets a line break.
+    """
+    longest = max(len(text.encode(errors="replace")) for text in texts)
+    word_bytes = min(max(longest // 2 - 4, SHORTEST_CUT_WORD), SMALL_BYTES)
+    ended = []
+    tail = b""  # It spans parts, because the last one of a collector's request may be only a few bytes of a long word.
+    for text in texts[:-1]:
+        tail = (tail + text[-word_bytes:].encode(errors="replace"))[-word_bytes:]
+        ends_in_word = len(tail) == word_bytes and not any(separator in tail for separator in b"\n ,")
+        if ends_in_word or text.endswith(("\n", "\\n", " ", ",")):
+            ended.append(text)
+        else:
+            ended.append(f"{text}\n")
+            tail = b""
+    return [*ended, texts[-1]]
+
+
+def with_carried_over(texts: Sequence[str], most_bytes: int) -> list[str]:
+    """Move the end of each part that has over `most_bytes` to the start of the next. The last one may stay too long."""
+    ended = [as_unicode(text).encode() for text in with_line_ends(texts)]
+    data = b"".join(ended)
+    results = []
+    start = own_start = 0
+    for text, with_end in zip(texts[:-1], ended, strict=False):
+        end = own_start + len(as_unicode(text).encode())
+        own_start += len(with_end)
+        if end - start <= most_bytes:
+            results.append(data[start:end])
+            start = own_start
+        else:
+            size = word_end(data[start : start + most_bytes])
+            results.append(data[start : start + size])
+            start += size
+    return [piece.decode(errors="replace") for piece in (*results, data[start:])]
+
+
+def piece_count(text: str, most_bytes: int) -> int:
+    """Return the number of parts that a text needs."""
+    return sum(1 for _ in _pieces(as_unicode(text).encode(), most_bytes)) or 1
 
 
 def _within(most_bytes: int, text: str, lines: list[tuple[str, str]]) -> tuple[bytes, bytes, list[str]]:

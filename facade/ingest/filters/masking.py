@@ -9,9 +9,11 @@ replacement.
 
 import hashlib
 import time
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from itertools import dropwhile
+from itertools import accumulate, dropwhile
+from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
@@ -28,6 +30,7 @@ from common.query.values.text_normalisation import SPELLINGS
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import FUTURE_MS
+from facade.ingest.encoding.record_splitting import with_line_ends
 from facade.ingest.field_name_collisions import leaves_of
 from facade.ingest.filters.decoding_escapes import readings
 from facade.ingest.filters.repeated_secret_values import Copies, is_long, places
@@ -118,7 +121,7 @@ class Masker:
         # line must be parsed to find a masked field.
         if not self._reads_lines and not self.may_change(f"{record.text}\n{record.fields}\n{record.key}"):
             return record
-        given = LogRecord(record.text, _fields_as_sent(record.fields), key=record.key)
+        given = record_of(record)
         masked = self.masked(given)
         return record if masked == given else masked
 
@@ -161,20 +164,46 @@ class Masker:
 
         # Find the secrets in all parts together, and then mask each part.
         search = _RecordSecrets(self._masks, [*objects, time_fields], texts, known)
-        if key and (self._has_masked_keys or search.masked_text(key) != key):
-            key = hashlib.sha256(key.encode()).hexdigest()
         is_time_masked = search.masked_fields(time_fields) is not time_fields
         masked = replace(
             record,
             text=search.masked_text(record.text),
             fields=search.masked_fields(record.fields),
             time=MASK if is_time_masked else record.time,
-            key=key or record.key,
+            key=self._masked_key(key, search) or record.key,
             shared=shared,
         )
         if original:
             return masked.with_original(search.masked_text(line), search.masked_fields(metadata))
         return masked
+
+    def masked_parts(self, parts: Sequence[LogRecord]) -> list[LogRecord]:
+        """Mask the parts of a long entry as one record. Each part keeps what is left of its own text."""
+        ended_texts = with_line_ends([part.text for part in parts])
+        text = "".join(ended_texts)
+        all_shared = [self.masked_shared(part.shared) for part in reversed(parts)][::-1]  # The first part has the most.
+        originals = [part.original() for part in parts]
+        line_fields = LineReader().read(LogRecord(parts[0].text, {})).fields if self._reads_lines else NO_FIELDS
+        objects = [*(part.fields for part in parts), *(original[1] for original in originals if original), line_fields]
+
+        known = self._secrets_in_shared
+        everything = "\n".join([text, json_of([dict(members) for members in objects])])
+        if not (self._masks.may_match(everything) or known.edits(everything)):
+            return list(map(_with_shared, parts, all_shared))
+
+        checkpoint()
+        search = _RecordSecrets(self._masks, objects, [text], known)
+        ranges = zip(accumulate(map(len, ended_texts), initial=0), (len(part.text) for part in parts), strict=False)
+        texts = search.masked_ranges(text, [(start, start + length) for start, length in ranges])
+        results = []
+        for part, own_text, shared, original in zip(parts, texts, all_shared, originals, strict=True):
+            key = self._masked_key(part.key, search)
+            masked = replace(part, text=own_text, fields=search.masked_fields(part.fields), key=key, shared=shared)
+            if original:
+                line = own_text if original[0] == part.text else search.masked_text(original[0])
+                masked = masked.with_original(line, search.masked_fields(original[1]))
+            results.append(masked)
+        return results
 
     def masked_shared(self, shared: Mapping[str, Any]) -> Mapping[str, Any]:
         """Mask the fields that the next records share. The result is cached, so that it is encoded only once."""
@@ -217,6 +246,10 @@ class Masker:
                 cut = edit.origin
         return cut
 
+    def _masked_key(self, key: str, search: "_RecordSecrets") -> str:
+        is_secret = key and (self._has_masked_keys or search.masked_text(key) != key)
+        return hashlib.sha256(key.encode()).hexdigest() if is_secret else key
+
     def _track_private_key(self, text: str) -> Sequence[str]:  # noqa: ARG002 (the built-in masks use the text)
         """Return any line of a private key in the next record's text. Only the built-in masks look for such lines."""
         return ()
@@ -239,6 +272,13 @@ def _with_shared(record: LogRecord, shared: Mapping[str, Any]) -> LogRecord:
     original = record.original()
     record = replace(record, shared=shared)
     return record.with_original(*original) if original else record
+
+
+def record_of(record: LogRecord | ExactRecord) -> LogRecord:
+    """Return a record with its fields decoded."""
+    if isinstance(record, LogRecord):
+        return record
+    return LogRecord(record.text, _fields_as_sent(record.fields), key=record.key)
 
 
 def stored_record(text: str, encoded: str) -> LogRecord:
@@ -317,6 +357,21 @@ class _RecordSecrets:
 
     def masked_text(self, text: str) -> str:
         return self._masks.applied(text, self._all_edits(text))
+
+    def masked_ranges(self, text: str, ranges: Iterable[tuple[int, int]]) -> Iterator[str]:
+        """Mask a text, and yield what becomes of some ranges of it. A mask stands where its secret begins."""
+        edits = self._all_edits(text)
+        for start, end in ranges:
+            first = bisect_right(edits, start, key=attrgetter("end"))
+            last = bisect_left(edits, end, key=attrgetter("start"))
+            clipped = [
+                Edit(max(edit.start - start, 0), min(edit.end, end) - start, 0, edit.replacement)
+                for edit in edits[first:last]
+            ]
+            # The previous range has the mask already. But no message is left empty.
+            if clipped and edits[first].start < start and edits[first].end < end:
+                clipped[0] = clipped[0]._replace(replacement="")
+            yield self._masks.applied(text[start:end], clipped)
 
     def masked_fields(self, members: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the fields flattened and masked, or the same object if nothing in it needs masking."""

@@ -3,7 +3,7 @@
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.local.file_parser import FileParser, ParsedRecord
 from facade.ingest.local.format_report import FormatReport
-from facade.ingest.local.imported_messages import fields_to_store, import_masker
+from facade.ingest.local.imported_messages import ImportMasker, fields_to_store
 from facade.ingest.local.record_preview import RecordPreview
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.record_types import MemberNames
@@ -13,10 +13,10 @@ __all__ = [
     "FileParser",
     "FormatChoice",
     "FormatReport",
+    "ImportMasker",
     "MemberNames",
     "ParsedRecord",
     "RecordPreview",
     "fields_to_store",
-    "import_masker",
     "json_of",
 ]

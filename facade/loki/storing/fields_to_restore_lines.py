@@ -35,7 +35,7 @@ from msgspec.json import encode
 
 from common.config import Limits
 from common.formats.unwrap_inner_message import as_unicode
-from common.protocol.log_message import FIELDS_BYTES, canonical, fields_of, text_bytes
+from common.protocol.log_message import FIELDS_BYTES, MOST_FIELDS, canonical, fields_of, text_bytes
 from common.query.labels.loki_labels import DETECTED_LEVEL
 from common.query.loki import rebuild_line_timestamps, restoring_pushed_lines
 from common.query.loki.parsers import JsonMember, JsonType
@@ -53,7 +53,6 @@ from facade.ingest.stream_label_caches import BoundedCache, LabelCache
 from facade.loki.storing.pushed_record_types import DecodedStream, LineSignature, ParsedStream, Push, PushedRecord
 
 MOST_HOLES = 300  # a line with more values is kept whole, because the fields have no room for them
-MOST_FIELDS = 256  # the highest value of `[limits] fields`
 CACHED_CHARACTERS = 4_096  # limit on the literals of a structure that is kept for the next line
 CACHED_FILLINGS = 16  # limit on the fillings that such a structure keeps
 CACHED_SIGNATURES = 1_024

@@ -50,7 +50,7 @@ from common.text.bytes_to_text import why_no_text
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client
 from facade.greenlet_scheduler import Scheduler
-from facade.ingest.local import fields_to_store, import_masker
+from facade.ingest.local import ImportMasker, fields_to_store
 from facade.status.status_collection import StatusCollector
 from scripts.client.durations import typed_ms
 from scripts.command_line.commands.http_client_setup import incomplete_answers
@@ -148,7 +148,7 @@ def import_command(path: Path, name: str = DEFAULT) -> None:
 
     if any(filters.drop for filters in settings.filters.values()):
         click.echo("note: an import drops no messages", err=True)
-    masked = import_masker(settings, [adapter.steps for adapter in ADAPTERS])
+    masker = ImportMasker(settings, [adapter.steps for adapter in ADAPTERS])
     with (
         connected(settings, path.parent) as client,
         progress_bars.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,
@@ -156,7 +156,10 @@ def import_command(path: Path, name: str = DEFAULT) -> None:
         # The import warns about messages that are so old that retention will remove them.
         lowest_id_by_topic = _lowest_retained_ids(client, settings)
         lines = itertools.chain.from_iterable(arriving_lines(progress.chunks(sys.stdin.buffer), longest=LINE_BYTES))
-        count = import_lines(client, lines, progress.count, topic=topic, declared=lowest_id_by_topic, masked=masked)
+        count = import_lines(client, lines, progress.count, topic=topic, declared=lowest_id_by_topic, masker=masker)
+    if masker.incomplete:
+        which = "a long entry" if masker.incomplete == 1 else f"{masker.incomplete:,} long entries"
+        click.echo(f"warning: the input lacks parts of {which}, so a secret at such a gap may not be masked", err=True)
     click.echo(f"imported {count} messages", err=True)
 
 
@@ -341,7 +344,7 @@ def import_lines(
     *,
     topic: str = "",
     declared: Mapping[str, str] | None = None,
-    masked: Callable[[Message], Message] | None = None,
+    masker: ImportMasker | None = None,
 ) -> int:
     """Store the messages of an export under their original ids, and return how many were stored.
 
@@ -352,7 +355,7 @@ def import_lines(
         topic: the topic for lines that name none.
         declared: maps each topic of the cluster to the lowest id that retention keeps. A warning is printed for a
             topic's first message below that id. None means that only the default topic exists.
-        masked: returns a message with its secrets masked. If it is given, its result is stored.
+        masker: masks the secrets in the messages.
 
     Raises:
         FatalError: a line is invalid or has an undeclared topic, messages were rejected, or no node answered.
@@ -361,8 +364,8 @@ def import_lines(
     # Add the default topic, which always exists. Its stored name is "", and the lowest id "" means no age limit.
     lowest_id_by_topic = {"": "", **(declared or {})}
     messages = _parse_messages(lines, topic, lowest_id_by_topic)
-    if masked:
-        messages = map(masked, messages)
+    if masker:
+        messages = masker.masked(client, messages)
     batches = batched(messages, content_bytes, max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES)
     count = 0
     refused: list[str] = []  # why messages were not stored, such as those that retention would remove at once

@@ -292,8 +292,19 @@ _PRIVATE_KEY = _pattern(
     lambda _: True,
 )
 
+# The last lines of a key without its BEGIN, as in the part of a long entry that arrives without the one before it.
+_END_OF_KEY = _pattern(
+    "PRIVATE(?:[ +]|%20)KEY",
+    r"""(?<![^\n])(?:
+        (?P<value>(?:[A-Za-z\d+/=]{16,}+|[A-Za-z\d+/=]++(?=\r?\n-----END))(?>(?:\s++[A-Za-z\d+/=]{16,}+)*)
+        (?:\s++[A-Za-z\d+/=]++){0,2})\s*+-----END[ ][A-Z\d ]{0,20}PRIVATE[ ]KEY
+        | (?:[A-Za-z\d+/=]{16,}+\s*+)++  # Other Base64 is skipped, so that it is not read again from each line.
+    )""",
+    lambda _: True,
+)
+
 # Kubernetes encodes a whole key in Base64 again. All such texts begin alike, including those of certificates.
 _ENCODED_KEY = _pattern("LS0tLS1CRUdJTi", r"(?P<value>LS0tLS1CRUdJTi[A-Za-z\d+/]{42,}+)", _is_encoded_private_key)
 
 _GUESSES = tuple(pattern._replace(is_guess=True) for pattern in (*_COMMAND_PATTERNS, *_SENTENCE_PATTERNS))
-PATTERNS = (*_URL_PATTERNS, *_GUESSES, *_TOKEN_PATTERNS, _PRIVATE_KEY, _ENCODED_KEY)
+PATTERNS = (*_URL_PATTERNS, *_GUESSES, *_TOKEN_PATTERNS, _PRIVATE_KEY, _END_OF_KEY, _ENCODED_KEY)

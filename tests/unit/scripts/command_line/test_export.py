@@ -247,6 +247,16 @@ def test_an_import_applies_the_masks_of_storage_to_any_topic(command, tmp_path, 
     assert [expected] == [message["msg"] for message in objects(command("export").stdout)]
 
 
+def test_an_import_warns_of_an_entry_that_the_masks_have_not_seen_whole(command):
+    first, second = (
+        json.dumps({"id": ids.id_at(10**18, number), "msg": "text ", "fields": {"threefold.part": f"{number}/2"}})
+        for number in (1, 2)
+    )
+
+    assert "lacks parts of a long entry" in command("import", stdin=second).stderr
+    assert "warning" not in command("import", stdin=f"{second}\n{first}").stderr
+
+
 def test_an_import_applies_the_masks_of_each_topic(command, tmp_path):
     (tmp_path / "config.toml").write_text('storage.mask_secrets = false\n[topics.web]\nmask_keys = ["password"]')
     notes = {"threefold.layout": "app;;{'msg$Tpassword':$r}", "threefold.remainder": "4711.50"}

@@ -95,4 +95,4 @@ def test_an_import_refuses_notes_that_no_adapter_can_mask():
     message = Message(ids.new_id(), "pushed", '{"password":4711.5,"threefold.layout":"app;;"}')
 
     with pytest.raises(FatalError, match="adapter"):
-        pipeline.imported(message)
+        pipeline.imported([message])
