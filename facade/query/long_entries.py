@@ -7,19 +7,21 @@ have nearly the same time and agree in their fields, which is enough to show the
 """
 
 import bisect
+import re
 import uuid
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from common import ids
-from common.formats.entry_parts import ENTRY, PART, number_of
+from common.formats.entry_parts import ANY_PART, ENTRY, PART, number_of, total_of
 from common.protocol.log_message import FieldValue, Message, canonical, fields_of
 from common.protocol.requests_and_replies import Page, Read
-from common.query.conditions.condition_tree import Condition, Contains, Equals
+from common.query.conditions.condition_tree import And, Condition, Contains, Equals, Regex
 from common.query.protocol.search import encoded_search
 from common.query.values.text_normalisation import as_text, folded
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.ingest.encoding.fields import GAP
+from facade.ingest.encoding.record_splitting import with_line_ends
 from facade.query.client.parallel_scans import DividedScan
 
 # An entry without a time of its own is dated part by part, and a retry may store some of them much later.
@@ -27,9 +29,8 @@ HASHED_WINDOW_MS = 3_600_000
 UNHASHED_WINDOW_MS = 2_000
 MOST_UNHASHED_PARTS = 4_096  # One request has fewer, so no certain part has an id that is further away.
 PAGE_PARTS = 16  # So many are read at once, which is up to 2 MB.
-SHORTEST_CUT_WORD = 100  # characters; a part that ends in a shorter word was not cut within that word
 
-IS_PART = Contains(PART, "")
+IS_PART = And((Contains(PART, ""), Regex(PART, ANY_PART)))  # The first term lets indexes rule out most segments.
 
 
 def is_part(message: Message) -> bool:
@@ -69,6 +70,32 @@ def parts_of(
     return parts if is_certain else [message]
 
 
+def consecutive_parts(client: Client, part: Message, at_hand: Mapping[str, Message]) -> list[Message] | None:
+    """Return all parts of an entry that has a hash and consecutive ids, as most do. Return None for any other.
+
+    That is much cheaper than the searches of `parts_of`. Only the parts that are not `at_hand` are read, by their ids.
+    """
+    fields = fields_of(part.fields)
+    total = total_of(fields)
+    if ENTRY not in fields or not re.fullmatch("[1-9][0-9]?", total):  # One request has fewer than 100 parts.
+        return None
+    before_first = uuid.UUID(part.id).int - number_of(fields)
+    numbers = {str(uuid.UUID(int=(before_first + number) % 2**128)): number for number in range(1, int(total) + 1)}
+
+    missing = [part_id for part_id in numbers if part_id not in at_hand]
+    fetched = {other.id: other for other in client.within((part.topic,)).find_all(missing)}
+    parts = []
+    for part_id, number in numbers.items():
+        other = at_hand.get(part_id) or fetched.get(part_id)
+        if other is None or other.topic != part.topic:
+            return None
+        other_fields = fields_of(other.fields)
+        if (other_fields.get(ENTRY), other_fields.get(PART)) != (fields[ENTRY], f"{number}/{total}"):
+            return None
+        parts.append(other)
+    return parts if part.id in numbers else None
+
+
 def is_complete(parts: Sequence[Message]) -> bool:
     """True if a result of `parts_of` has all parts of its entry."""
     return str(len(parts)) == _total(parts[-1])
@@ -89,12 +116,23 @@ def parts_among(client: Client, message_ids: Collection[str], timing: Timing) ->
             yield part
 
 
+def with_same_hash(client: Client, part: Message, timing: Timing) -> Iterator[Message]:
+    """Yield the other parts near one that has a hash, which are of its entry or of an equal one."""
+    for newest_first in (True, False):
+        yield from (other for _, other in _neighbours(client, part, timing, newest_first=newest_first, may_guess=False))
+
+
+def joined_text(parts: Sequence[Message]) -> str:
+    """Return the texts of the parts as one, including the fields that have moved into them."""
+    return "".join(with_line_ends([part.msg for part in parts]))
+
+
 def joined(parts: Sequence[Message]) -> Message:
     """Return the entry as one message, with the id and the fields of its first part."""
     first, *later = parts
     if not later:
         return first
-    text = "".join([*(_with_line_end(part.msg) for part in parts[:-1]), parts[-1].msg])
+    text = joined_text(parts)
 
     # A stack trace that was too large for a field has moved into the text, and left an excerpt. Move it back.
     fields = dict(fields_of(first.fields))
@@ -126,7 +164,7 @@ def _is_interleaved(client: Client, parts: Sequence[Message], timing: Timing) ->
 
 def _total(part: Message) -> str:
     """Return the number of parts that a part states for its entry, or "?"."""
-    return as_text(fields_of(part.fields)[PART]).partition("/")[2]
+    return total_of(fields_of(part.fields))
 
 
 def _neighbours(
@@ -153,23 +191,13 @@ def _neighbours(
             return
 
 
-def _with_line_end(text: str) -> str:
-    """Add a line break to a part that ends a line, as before the fields that follow the entry's text.
-
-    Any other part was cut after a line break, a blank or a comma, or else within a word that fills half of it.
-    """
-    second_half = text[len(text) // 2 :]
-    ends_in_word = len(second_half) >= SHORTEST_CUT_WORD and not any(mark in second_half for mark in "\n ,")
-    return text if ends_in_word or text.endswith(("\n", "\\n", " ", ",")) else f"{text}\n"
-
-
 def _may_be_of_one_entry(fields: Mapping[str, FieldValue], other: Mapping[str, FieldValue]) -> bool:
     """Check whether the fields of two parts allow them to be of the same entry."""
     if not number_of(other) or fields.get(ENTRY) != other.get(ENTRY):
         return False
     if ENTRY in fields:
         return True
-    totals = {as_text(part[PART]).partition("/")[2] for part in (fields, other)} - {"?"}
+    totals = {total_of(fields), total_of(other)} - {"?"}
     return len(totals) <= 1 and all(fields[name] == other[name] for name in (fields.keys() & other.keys()) - {PART})
 
 

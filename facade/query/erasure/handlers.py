@@ -2,8 +2,8 @@
 
 An erasure by query first counts the matches and checks that their topics allow erasure. Without `confirm` it only
 returns a preview. Otherwise it searches the matches page by page, and has the nodes erase each page by its ids. Erased
-messages no longer match, so repeating an interrupted request erases the rest. `whole_entries` adds the other
-parts of a long entry, so nodes only ever get the exact ids.
+messages no longer match, so repeating an interrupted request erases the rest. That search leaves out the parts of long
+entries, which `whole_entries` joins and tests. So nodes only ever get the exact ids.
 
 A query often names a person. So it travels only in the body, and no log line or record contains any part of it.
 """
@@ -14,7 +14,7 @@ import functools
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 
 import falcon
 import msgspec
@@ -39,7 +39,6 @@ from common.errors import (
 from common.protocol.log_message import UUID, Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
 from common.query.conditions import bare_numbers
-from common.query.conditions.searching_later_parts import with_later_parts
 from common.query.grouping import group_by_dimensions
 from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.search import Matcher
@@ -51,7 +50,7 @@ from facade.api import incomplete_answers, json_body, middleware, query_string, 
 from facade.api.health_and_status import NO_STORE
 from facade.client.client import Client
 from facade.json_nesting import check_nesting
-from facade.query import search_params
+from facade.query import long_entries, search_params
 from facade.query.advisor import query_checks, query_text_checks
 from facade.query.advisor.findings import hint_of
 from facade.query.advisor.query_checks import SearchOutcome
@@ -94,15 +93,22 @@ class _Matches:
         query: the search, with a range that ends with the newest match.
         sample: the newest ones.
         by_topic: how many messages would be erased in each topic that has any, with all parts of long entries.
-        found: how many messages the search itself finds.
+        short: the number of those that are not parts.
+        entries: the long entries.
         warning: says that some parts of long entries may stay, or is "".
     """
 
     query: search_params.Query
     sample: list[Message]
     by_topic: dict[str, int]
-    found: int = 0
+    short: int = 0
+    entries: Sequence[whole_entries.Entry] = ()
     warning: str = ""
+
+    @property
+    def found(self) -> int:
+        """The number of matches, in which a long entry counts once."""
+        return self.short + len(self.entries)
 
     def __len__(self) -> int:
         return sum(self.by_topic.values())
@@ -383,7 +389,7 @@ def _parse_query(body: ErasureRequest, services: QueryServices) -> search_params
         raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
     if not query.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
-    return dataclasses.replace(query, search=with_later_parts(query.search))
+    return query
 
 
 def _confirmation(
@@ -409,36 +415,42 @@ def _find_matches(client: Client, query: search_params.Query, timing: Timing, mu
 
     The query in the result ends at the newest match, so that later messages are not erased.
     """
+    entries = whole_entries.MatchingEntries(client, query, SAMPLE, timing)
+    entries.find(functools.partial(_raise_if_cancelled, must_end))
+
     sample: list[Message] = []
-    with DividedScan(client, replace(query.request(SAMPLE), newest_first=True), Page, timing, wanted=SAMPLE) as pages:
+    request = replace(_without_parts(query).request(SAMPLE), newest_first=True)
+    with DividedScan(client, request, Page, timing, wanted=SAMPLE) as pages:
         for page in pages:
             _raise_if_cancelled(must_end)
             sample = [*sample, *page.entries][:SAMPLE]
             if len(sample) == SAMPLE:
                 break
-    if not sample:
+
+    # The range ends at the newest match, or at the newest reason for a warning, so that the erasure repeats that.
+    last_ids = [*(message.id for message in sample), *(entry.part_ids[-1] for entry in entries.entries)]
+    last_ids += entries.uncertain
+    if not last_ids:
         # The range becomes empty, so that confirming this preview cannot erase a message that arrives later.
         return _Matches(dataclasses.replace(query, before=ids.first_id(0)), [], {})
-
-    query = dataclasses.replace(query, before=ids.following(sample[0].id))  # It ends at the newest match.
+    end = ids.following(max(last_ids))  # The last parts of an entry may lie beyond the range that was asked for.
+    query = dataclasses.replace(query, before=min(end, query.before or end))
 
     # A sample that is not full has all matches, so the log is not searched again.
-    has_all = len(sample) < SAMPLE
-    if has_all:
+    if len(sample) < SAMPLE:
         by_topic = Counter(message.topic for message in sample)
     else:
-        by_topic = _count_by_topic(client, query, timing, must_end)
-    found = by_topic.total()
+        by_topic = _count_by_topic(client, _without_parts(query), timing, must_end)
+    short = by_topic.total()
 
-    # A long entry is erased whole or not at all, so count what the erasure takes instead of the matching parts.
-    entries = whole_entries.MatchingEntries(client, query.search)
-    pages_oldest_first = [sample[::-1]] if has_all else _matching_parts(client, query, must_end)
-    for messages in pages_oldest_first:
-        others, own = entries.to_erase(messages)
-        by_topic.subtract(message.topic for message in messages)
-        by_topic.update(message.topic for message in (*others, *own))
-    sample = [message for message in sample if message.id not in entries.spared]
-    return _Matches(query, sample, dict(sorted((+by_topic).items())), found, entries.warning)
+    for entry in entries.entries:
+        by_topic[entry.topic] += len(entry.part_ids)
+    sample = sorted([*sample, *entries.sample], key=lambda message: message.id, reverse=True)[:SAMPLE]
+    return _Matches(query, sample, dict(sorted(by_topic.items())), short, entries.entries, entries.warning)
+
+
+def _without_parts(query: search_params.Query) -> search_params.Query:
+    return dataclasses.replace(query, search=whole_entries.without_parts(query.search))
 
 
 def _count_by_topic(
@@ -463,25 +475,17 @@ def _count_by_topic(
     return by_topic
 
 
-def _matching_parts(
-    client: Client, query: search_params.Query, must_end: Callable[[], bool]
-) -> Iterator[Sequence[Message]]:
-    """Yield the pages of those matches that are parts of long entries."""
-    with DividedScan(client, replace(query.request(), search=whole_entries.only_parts(query.search)), Page) as pages:
-        for page in pages:
-            _raise_if_cancelled(must_end)
-            yield page.entries
-
-
 def _newest_first(
     client: Client, matches: _Matches, timing: Timing, must_end: Callable[[], bool]
 ) -> Generator[Message, None, None]:
-    """Yield all matches, newest first. The log is searched again only if the sample does not have them all."""
-    if matches.found <= len(matches.sample):
-        yield from matches.sample
+    """Yield the matches but long entries, newest first. The log is searched again only if the sample lacks some."""
+    sampled = [message for message in matches.sample if not long_entries.is_part(message)]
+    if matches.short <= len(sampled):
+        yield from sampled
         return
-    remaining = matches.found
-    with DividedScan(client, replace(matches.query.request(), newest_first=True), Page, timing) as pages:
+    remaining = matches.short
+    request = replace(_without_parts(matches.query).request(), newest_first=True)
+    with DividedScan(client, request, Page, timing) as pages:
         for page in pages:
             _raise_if_cancelled(must_end)
             yield from page.entries[:remaining]
@@ -538,7 +542,8 @@ def _preview(
     context = request.context
     refusal = _refusal_if_copied_host(services) or _refusal(body, matches, refusals)
     with contextlib.closing(_newest_first(client, matches, context.timing, context.must_end)) as messages:
-        fields, examined = preview_matched_fields.count(client.scheduler, matches.query.search, messages)
+        in_entries = [entry.subjects for entry in matches.entries]
+        fields, examined = preview_matched_fields.count(client.scheduler, matches.query.search, messages, in_entries)
     text = body.query or body.q or ""
     further_matches = functools.partial(_further_matches, body, services, len(matches), request)
     unfinished = _why_unfinished(request)
@@ -593,19 +598,15 @@ def _erase(
     erased = 0  # These include the other parts of a long entry.
     log.info("erasure by query began", id=record.id, client=token, topics=record.topics, messages=record.messages)
     client = client.within(tuple(matches.by_topic))  # Only these topics were checked for whether they allow erasure.
-    entries = whole_entries.MatchingEntries(client, matches.query.search)
     try:
         yield record
-        with contextlib.closing(_pages_with_retries(client, matches.query)) as pages:
-            # Without matches, no page is requested.
-            for page in pages if matches else ():
+        with contextlib.closing(_ids_to_erase(client, matches)) as pages:
+            for message_ids in pages:
                 _raise_if_cancelled(must_end)
-                other_parts, own = entries.to_erase(page.entries)
-                if erased + len(other_parts) + len(own) > limit:
+                if erased + len(message_ids) > limit:
                     raise ChangedMatchesError(f"more than the {limit:,} confirmed messages match now; {_ASK_AGAIN}")
-                for messages in (other_parts, own):
-                    _erase_ids(client, [message.id for message in messages])
-                    erased += len(messages)
+                _erase_ids(client, message_ids)
+                erased += len(message_ids)
                 record = replace(record, erased=erased)
                 yield record
     except (*_FAILURES, GeneratorExit):  # The generator is closed when the client of a stream leaves.
@@ -617,6 +618,14 @@ def _erase(
     record = erasure_records.record_end(client, record, incomplete_answers.missing_nodes(request))
     log.info(f"erasure by query is {record.state}", id=record.id, erased=erased)
     yield record
+
+
+def _ids_to_erase(client: Client, matches: _Matches) -> Generator[list[str], None, None]:
+    """Yield the ids of the matches, a page at a time: first the parts of the long entries, and then the others."""
+    yield from whole_entries.in_requests(matches.entries)
+    if matches.short:
+        with contextlib.closing(_pages_with_retries(client, _without_parts(matches.query))) as pages:
+            yield from ([message.id for message in page.entries] for page in pages)
 
 
 def _pages_with_retries(client: Client, query: search_params.Query) -> Generator[Page, None, None]:

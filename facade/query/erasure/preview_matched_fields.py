@@ -4,7 +4,7 @@ The word `4711` finds `order=4711`, but also `bytes=4711`. A sample of five mess
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
 from common.protocol.log_message import Message
@@ -31,15 +31,18 @@ _NAMES: dict[Subject, str] = {
 }
 
 
-def count(scheduler: Scheduler, search: Search, matches: Iterable[Message]) -> tuple[list[FieldMatches], int]:
+def count(
+    scheduler: Scheduler, search: Search, matches: Iterable[Message], in_entries: Sequence[Collection[Subject]]
+) -> tuple[list[FieldMatches], int]:
     """Count in which fields the search matches the given messages, examining at most MOST_EXAMINED of them.
 
-    Returns the counts, with the most frequent field first, and the number of messages examined.
+    `in_entries` says where it matches each long entry, which is known already. Returns the counts, with the most
+    frequent field first, and the number of messages and entries examined.
     """
     staged = staged_of(search)
     cost = search_cost(search)
-    by_field = Counter[str]()
-    examined = 0
+    by_field = Counter(_name_in_query(subject) for subjects in in_entries for subject in subjects)
+    examined = len(in_entries)
 
     # Within this block, `checkpoint` lets other requests run. A costly match is computed in a thread.
     with Turns(scheduler, is_contended=lambda: False):
@@ -48,7 +51,7 @@ def count(scheduler: Scheduler, search: Search, matches: Iterable[Message]) -> t
             subjects = offloaded(scheduler, cost * message.characters, partial(matched_subjects, message, staged))
             by_field.update(map(_name_in_query, subjects))
             examined += 1
-            if examined == MOST_EXAMINED or len(by_field) >= MOST_FIELDS:
+            if examined >= MOST_EXAMINED or len(by_field) >= MOST_FIELDS:
                 break
             checkpoint()
 

@@ -1,26 +1,202 @@
-"""Extends an erasure to all parts of a long entry, as far as they certainly belong to it.
+"""Makes an erasure treat a long entry as one record: it tests the joined entry, and takes all its parts or none.
 
-The parts that were not asked for must be erased first. Otherwise a repeat after an interruption would not find them.
+Nodes test each message alone, so they cannot tell whether an entry matches. They only find *candidates*: at least one
+part of each entry that may match. The facade then reads the other parts, joins them, and decides.
 """
 
-from collections.abc import Collection, Sequence
+import itertools
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from common import ids
-from common.formats.entry_parts import ENTRY
-from common.protocol.log_message import Message, fields_of
-from common.protocol.search import Search
-from common.query.conditions.condition_tree import And, terms
+from common.formats.entry_parts import ENTRY, PART, number_of
+from common.protocol.log_message import Message, canonical, fields_of
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
+from common.protocol.search import TREE_CHARACTERS, Search
+from common.query.conditions.condition_tree import (
+    EVERYTHING,
+    And,
+    Builtin,
+    Condition,
+    Contains,
+    IsNumber,
+    Not,
+    Or,
+    Pattern,
+    Regex,
+    Subject,
+    Term,
+    WildWord,
+    terms,
+)
+from common.query.conditions.message_matching import DecodedMessage
 from common.query.pipelines.pipeline_plans import StagedQuery
-from common.query.protocol.search import Matcher, encoded_search, search_cost, staged_of
+from common.query.pipelines.single_message_stages import is_found, matched_subjects
+from common.query.protocol.search import encoded_search, search_cost, staged_of
+from common.query.values.text_normalisation import folded
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
+from facade.ingest.encoding.fields import GAP
 from facade.query import long_entries
+from facade.query.client.parallel_scans import DividedScan
+from facade.query.search_params import Query
 from facade.regex_thread import offloaded
+
+_TEXTS = (Builtin.TEXT, Builtin.ANY_TEXT)
+
+
+class Entry(NamedTuple):
+    """A long entry that an erasure takes. It has no texts, because the matches may have gigabytes of them."""
+
+    part_ids: list[str]
+    topic: str
+    subjects: set[Subject]  # where the query matches
+
+
+class MatchingEntries:
+    """Finds the long entries that a query matches as a whole.
+
+    Attributes:
+        entries: the result of `find`, the oldest first.
+        sample: a part of each of the last `sample_size` entries.
+        uncertain: an id of each entry that may match, and keep some of its parts.
+    """
+
+    def __init__(self, client: Client, query: Query, sample_size: int, timing: Timing) -> None:
+        self._client = client
+        self._query = query
+        self._sample_size = sample_size
+        self._timing = timing
+        self._staged = staged_of(query.search)
+        self._terms = list(terms(self._staged.conditions))
+        self._decided = set[str]()  # the ids of all parts of the entries so far
+        self.entries: list[Entry] = []
+        self.sample: list[Message] = []
+        self.uncertain: list[str] = []
+
+    @property
+    def warning(self) -> str:
+        """Says that some entries may keep parts, or is ""."""
+        return _warning(self.uncertain)
+
+    def find(self, raise_if_cancelled: Callable[[], None]) -> None:
+        query = self._query
+        request = Read(after=query.after, before=query.before, limit=PAGE_MESSAGES, search=_candidates(query.search))
+        with DividedScan(self._client, request, Page, self._timing) as pages:
+            for page in pages:
+                raise_if_cancelled()
+                candidates = {candidate.id: candidate for candidate in page.entries}
+                for candidate in page.entries:
+                    raise_if_cancelled()
+                    if candidate.id not in self._decided:
+                        self._decide(candidate, candidates)
+
+    def _decide(self, candidate: Message, at_hand: Mapping[str, Message]) -> None:
+        """Test the entry of a part, and add it to `entries` if it matches."""
+        parts = long_entries.consecutive_parts(self._client, candidate, at_hand)
+        parts = parts or long_entries.parts_of(self._client, candidate, self._timing)
+        part_ids = {part.id for part in parts}
+        has_hash = ENTRY in fields_of(candidate.fields)
+        if has_hash and not long_entries.is_complete(parts):
+            parts, part_ids = self._with_equal_entries(parts)
+        part_ids -= self._decided
+        self._decided |= part_ids
+
+        # Without a hash, what the query excludes could be in a stored part that was not found.
+        is_complete = long_entries.is_complete(parts)
+        excludes = not all(is_positive for _, is_positive in self._terms)
+        may_be_erased = is_complete or has_hash or not excludes
+        entry = _JoinedEntry(parts)
+        run = partial(offloaded, self._client.scheduler, search_cost(self._query.search) * entry.characters)
+        is_erased = may_be_erased and run(partial(is_found, entry, self._staged))
+
+        if not is_complete and (is_erased or run(partial(self._has_trace_of_match, entry, parts))):
+            self.uncertain.append(candidate.id)
+        if is_erased:
+            subjects = run(partial(matched_subjects, entry, self._staged))
+            self.entries.append(Entry(sorted(part_ids), candidate.topic, subjects))
+            self.sample = [*self.sample, self._to_show(parts, candidate)][-self._sample_size :]
+
+    def _with_equal_entries(self, parts: list[Message]) -> tuple[list[Message], set[str]]:
+        """Complete an entry with the parts that share its hash. Also return the ids of all those in the query's range.
+
+        A retry can store the parts of equal entries out of order. Then it is unknown which belong together, but that
+        does not matter here, because all of these entries match or none does.
+        """
+        own_ids = {part.id for part in parts}
+        other_ids = set()
+        by_number = {number_of(fields_of(part.fields)): part for part in parts}
+        for part in long_entries.with_same_hash(self._client, parts[0], self._timing):
+            if by_number.setdefault(number_of(fields_of(part.fields)), part).msg != part.msg:
+                return parts, own_ids  # A sender has given one hash to different entries.
+            if self._query.after < part.id and (not self._query.before or part.id < self._query.before):
+                other_ids.add(part.id)
+        return [by_number[number] for number in sorted(by_number)], own_ids | other_ids
+
+    def _has_trace_of_match(self, entry: DecodedMessage, parts: Sequence[Message]) -> bool:
+        """True if an incomplete entry has something that the query requires, or ends or begins within such a word."""
+        required = [term for term, is_positive in self._terms if is_positive]
+        if not required or any(map(entry.passes, required)):
+            return True
+        start, end = folded(parts[0].msg), folded(parts[-1].msg)
+        return any(
+            end.endswith(word[:cut]) or start.startswith(word[cut:])
+            for word in map(_word_of, required)
+            for cut in range(1, len(word))
+        )
+
+    def _to_show(self, parts: Sequence[Message], candidate: Message) -> Message:
+        """Return the first part that has a word of the query, or else the candidate."""
+        words = [word for term, is_positive in self._terms if is_positive and (word := _word_of(term))]
+        return next((part for part in parts if any(map(folded(part.msg).__contains__, words))), candidate)
+
+
+class _JoinedEntry(DecodedMessage):
+    """An entry with the text of all its parts. Its level, kind and pattern are those of the first, as in every view."""
+
+    def __init__(self, parts: Sequence[Message]) -> None:
+        first = parts[0]
+        super().__init__(long_entries.joined_text(parts), long_entries.joined(parts).fields, first.topic, first.id)
+        # If the first part is missing, a later one stands in. Its number would hide the level that it repeats.
+        fields = {name: value for name, value in fields_of(first.fields).items() if name != PART}
+        self._first = DecodedMessage(first.msg, canonical(fields), first.topic, first.id)
+        self.level = self._first.level
+        self._later = [DecodedMessage("", part.fields) for part in parts[1:]]
+
+    def passes(self, term: Term) -> bool:
+        if isinstance(term.subject, str):  # A later part may have fields of its own, such as its number.
+            return super().passes(term) or any(part.passes(term) for part in self._later)
+        return super().passes(term) if _reads_text(term) else self._first.passes(term)
+
+
+def without_parts(search: Search) -> Search:
+    """Narrow a search to the messages that are whole entries."""
+    staged = staged_of(search)
+    condition = And((staged.condition, Not(long_entries.IS_PART)))
+    return encoded_search(StagedQuery(condition, staged.stages) if staged.stages else condition)
+
+
+def in_requests(entries: Iterable[Entry]) -> Iterator[list[str]]:
+    """Yield the ids of the entries in lists for one request each, without dividing an entry that fits into one.
+
+    What an interruption leaves of a divided entry may no longer match, and so would survive a repeat of the erasure.
+    """
+    part_ids: list[str] = []
+    for entry in entries:
+        if part_ids and len(part_ids) + len(entry.part_ids) > PAGE_MESSAGES:
+            yield part_ids
+            part_ids = []
+        part_ids += entry.part_ids
+    if part_ids:
+        yield part_ids
 
 
 def other_parts(client: Client, message_ids: Collection[str], timing: Timing) -> tuple[list[str], str]:
-    """Return the ids of the further parts of the entries to which some messages belong, and a warning or ""."""
+    """Return the ids of the further parts of the entries to which some messages belong, and a warning or "".
+
+    These must be erased first. Otherwise a repeat after an interruption would not find them.
+    """
     part_ids = set[str]()
     uncertain = []
     for message in long_entries.parts_among(client, message_ids, timing):
@@ -28,70 +204,61 @@ def other_parts(client: Client, message_ids: Collection[str], timing: Timing) ->
             parts = long_entries.parts_of(client, message, timing)
             part_ids.update(part.id for part in parts)
             if not long_entries.is_complete(parts):
-                uncertain.append(message)
-    return sorted(part_ids.difference(message_ids)), _warning(uncertain[0].id, len(uncertain)) if uncertain else ""
+                uncertain.append(message.id)
+    return sorted(part_ids.difference(message_ids)), _warning(uncertain)
 
 
-def only_parts(search: Search) -> Search:
-    """Narrow a search to the parts of long entries."""
-    staged = staged_of(search)
-    condition = And((long_entries.IS_PART, staged.condition))
-    return encoded_search(StagedQuery(condition, staged.stages) if staged.stages else condition)
-
-
-def _warning(message_id: str, entries: int) -> str:
-    which = "a long entry" if entries == 1 else f"{entries:,} long entries"
+def _warning(uncertain_ids: Sequence[str]) -> str:
+    if not uncertain_ids:
+        return ""
+    which = "a long entry" if len(uncertain_ids) == 1 else f"{len(uncertain_ids):,} long entries"
     return (
         f"some parts of {which} cannot be identified with certainty, so they stay if they are stored; "
-        f"search for threefold.part=* around {ids.time_text(message_id)}, and erase them by id"
+        f"search for threefold.part=* around {ids.time_text(uncertain_ids[0])}, and erase them by id"
     )
 
 
-class MatchingEntries:
-    """Decides what an erasure by query removes of the long entries that have a matching part."""
+def _candidates(search: Search) -> Search:
+    """Return a search that finds at least one part of each entry that `search` matches."""
+    narrowed = encoded_search(And((long_entries.IS_PART, _in_some_part(staged_of(search).condition))))
+    return narrowed if len(narrowed.tree) <= TREE_CHARACTERS else encoded_search(long_entries.IS_PART)
 
-    def __init__(self, client: Client, search: Search) -> None:
-        self._client = client
-        self._matcher = Matcher(search)
-        self._cost = search_cost(search)
-        self._excludes = not all(is_positive for _, is_positive in terms(staged_of(search).conditions))
-        self._decided = set[str]()  # the ids of all parts of the entries so far
-        self._uncertain: list[str] = []  # an id of each entry that may keep some of its parts
-        self.spared = set[str]()  # the ids of the parts of those entries that do not match as a whole
 
-    @property
-    def warning(self) -> str:
-        """Says that some entries may keep parts, or is ""."""
-        return _warning(self._uncertain[0], len(self._uncertain)) if self._uncertain else ""
+def _in_some_part(condition: Condition) -> Condition:
+    """Return a condition that at least one part of an entry meets, if the joined entry meets the given one."""
+    leaves = [term for term, _ in terms(condition)]
+    if not any(map(_reads_text, leaves)):
+        # The first part has the fields of the entry, but perhaps only an excerpt of a large one.
+        names = dict.fromkeys(term.subject for term in leaves if isinstance(term.subject, str))
+        return Or((condition, *(Contains(name, GAP) for name in names)))
 
-    def to_erase(self, matches: Sequence[Message]) -> tuple[list[Message], list[Message]]:
-        """Return what to erase for a page of matches: first the other parts of their entries, and then their own.
+    match condition:
+        case Or(operands):
+            alternatives = tuple(map(_in_some_part, operands))
+            return EVERYTHING if EVERYTHING in alternatives else Or(alternatives)
+        case And(operands):
+            # Each operand may hold in another part, so only one can be required. A word is usually the rarest.
+            about_text = [operand for operand in operands if any(_reads_text(term) for term, _ in terms(operand))]
+            about_fields = And(tuple(operand for operand in operands if operand not in about_text))
+            choices = map(_in_some_part, itertools.chain(about_text, [about_fields] if about_fields.operands else []))
+            return next((choice for choice in choices if choice != EVERYTHING), EVERYTHING)
+        case Term() if word := _word_of(condition):
+            # Wherever a cut divides the word, one of its halves stays whole.
+            middle = len(word) // 2
+            return Or((condition, Contains(Builtin.TEXT, word[:middle]), Contains(Builtin.TEXT, word[middle:])))
+    return EVERYTHING
 
-        If the query excludes something, an entry must also match as a whole. Each part lacks the words of the others,
-        so `-keep` finds a part of nearly every entry that has the word `keep`.
-        """
-        others: list[Message] = []
-        own: list[Message] = []
-        for message in matches:
-            if not long_entries.is_part(message):
-                own.append(message)
-            elif message.id not in self._decided:
-                found = long_entries.parts_of(self._client, message, Timing())
-                is_uncertain = not long_entries.is_complete(found)
-                parts = [part for part in found if part.id not in self._decided]
-                self._decided.update(part.id for part in parts)
-                if is_uncertain:
-                    self._uncertain.append(message.id)
-                # Without a hash, what the query excludes could be in a stored part that was not found.
-                may_lack_words = is_uncertain and ENTRY not in fields_of(message.fields)
-                if self._excludes and (may_lack_words or not self._matches(long_entries.joined(found))):
-                    self.spared.update(part.id for part in parts)
-                else:
-                    own.append(message)
-                    # A page of matches may have a gigabyte of other parts, so keep only their ids and topics.
-                    others += (part._replace(msg="", fields="") for part in parts if part.id != message.id)
-        return others, own
 
-    def _matches(self, entry: Message) -> bool:
-        work = self._cost * (len(entry.msg) + len(entry.fields))
-        return offloaded(self._client.scheduler, work, partial(self._matcher.matches, entry))
+def _reads_text(term: Term) -> bool:
+    """True if the result of a term can depend on the text of any part."""
+    return term.subject in _TEXTS and not isinstance(term, Pattern | IsNumber)
+
+
+def _word_of(term: Term) -> str:
+    """Return a folded text that a term requires in the text of an entry, or "" if there is none that is known."""
+    match term:
+        case Contains(subject, text) | Regex(subject, digits=text) if subject in _TEXTS:
+            return text
+        case WildWord(subject, pieces) if subject in _TEXTS:
+            return max(pieces, key=len)
+    return ""

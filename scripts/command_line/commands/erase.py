@@ -174,8 +174,8 @@ def _erase_matches(
         _print_preview(preview, form)
     notify("note", _matched_fields(preview))
     if "found" in preview:
-        whole = "a long entry is erased with all its parts, or not at all"
-        notify("note", f"a search finds {_count_text(preview['found'])}, but {whole}")
+        matching = f"{preview['found']:,} {'record matches' if preview['found'] == 1 else 'records match'}"
+        notify("note", f"{matching}, but a long entry is erased with all its parts")
     notify("warning", preview.get("warning", ""))
     if encoded := preview.get("url_encoded"):
         left = f"this leaves {_count_text(encoded['messages'])} with %40 in place of @, as in a URL"

@@ -178,6 +178,12 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     """By the documented commands. Erased texts, and the objects of the killed uploader, leave the bucket."""
     api.send("keyed", key="order-7")
     messages = list(api.read())
+    with client(archived.settings.facade.address) as http:  # The address lies across the cut between two parts.
+        assert 200 == http.call("POST", "/v1/ingest", b"a=1&" * 16_382 + b"ada@example.org&b=2").status
+        compact_all(archived)
+        wait_until_archived(archived)
+        outcome = http.call("POST", "/v1/erasures", b'{"query": "ada@example.org", "confirm": true}').document
+    assert 2 == outcome["erased"]
     for message in (messages.pop(10), messages.pop(-2)):
         api.erase(message.id)
     wait_until_archived(archived)

@@ -106,6 +106,18 @@ def test_erased_texts_leave_every_segment_without_an_operator(sealed, api):
     eventually(lambda: all(texts == sorted(sealed_texts(sealed.journal(number)) or ()) for number in NODES))
 
 
+def test_text_across_the_parts_of_a_sealed_entry_is_erased(sealed):
+    before = sorted(texts_of(sealed))
+    with client(sealed.settings.facade.address) as http:
+        ship(http, [{"log": "a=1&" * 16_382 + "ada@example.org&b=2", "key": "long"}])
+        compact(sealed)
+        outcome = http.call("POST", "/v1/erasures", b'{"query": "ada@example.org", "confirm": true}').document
+
+    assert 2 == outcome["erased"]
+    assert before == sorted(texts_of(sealed))
+    eventually(lambda: all(before == sorted(sealed_texts(sealed.journal(number)) or ()) for number in NODES))
+
+
 def test_damaged_segments_are_rebuilt(sealed):
     """A deleted folder is noticed by the node itself; `verify` finds a changed byte at once."""
     compact(sealed)

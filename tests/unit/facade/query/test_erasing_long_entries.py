@@ -1,0 +1,173 @@
+"""An erasure and its preview test a long entry as one record, wherever it was cut into parts."""
+
+import json
+import random
+
+import pytest
+
+from common import ids
+from common.formats.entry_parts import ENTRY, PART
+from common.protocol.log_message import MESSAGE_BYTES, Message, canonical
+from facade.query.erasure import whole_entries
+from tests.support.bodies import TIME, TIME_NS, chunk, collect, collect_chunks, ship, upload
+from tests.support.facade import MemorySystem
+from tests.support.ingest import http_with, stored
+
+WORDS = ("ada@example.org", "Grace Hopper", "timeout", "4711", "14711", "Müller", "keep")
+TERMS = (
+    *("ada@example.org", '"Grace Hopper"', "timeout", "4711", "müller", "keep", "ada*org", 'msg~"time.?out"'),
+    *("user=ann", "user=*", "amount>50", "level=error", "level<error", "@record(status)>=500", "@service=shop", "ann"),
+)
+
+
+def send(http, request):
+    response = http.simulate_post(request.path, body=request.body, headers=request.headers)
+    assert response.status_code < 300
+    return response
+
+
+def erase(http, query):
+    """Confirm the preview of an erasure, check that it has foretold the outcome, and return it."""
+    preview = http.simulate_post("/v1/erasures", json={"query": query}).json
+    outcome = http.simulate_post("/v1/erasures", json={"query": query, "confirm": preview["confirmation"]}).json
+    assert "complete" == outcome["state"]
+    assert preview["messages"] == outcome["erased"]
+    assert preview.get("warning") == outcome.get("warning")
+    return preview
+
+
+def random_query(chance, depth=2):
+    if not depth or chance.random() < 0.25:
+        return chance.choice(("", "", "-")) + chance.choice(TERMS)
+    operands = chance.choice((" ", " OR ")).join(random_query(chance, depth - 1) for _ in range(2))
+    return f"{chance.choice(('', '', 'NOT '))}({operands})"
+
+
+def padded(chance, words, most_bytes):
+    """Return a text in which each word lies near a cut, and often across it."""
+    filler = chance.choice(("x", "x&", "x,", "x ", "x\n", "语"))
+    text = ""
+    for word in words:
+        room = most_bytes - len(text.encode()) % most_bytes - chance.randrange(len(word) + 2)
+        text += f"{filler * (room // len(filler.encode()))};{word};"
+    return text + filler * most_bytes + "."
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("seed", range(8))
+def test_the_same_records_are_erased_whether_short_or_in_parts(seed):
+    chance = random.Random(seed)
+    systems = MemorySystem(), MemorySystem()
+    short, long = (http_with(system, message_bytes=512) for system in systems)
+    for number in range(40):
+        words = chance.sample(WORDS, chance.randrange(1, 4))
+        fields = {"n": number, "amount": chance.randrange(100), "level": chance.choice(("info", "error"))}
+        fields |= chance.sample([("user", "ann"), ("status", 503), ("service", "shop"), ("note", "keep" * 30)], 2)
+        send(short, ship({"msg": ";".join(words), **fields}))
+        send(long, ship({"msg": padded(chance, words, 512), **fields}))
+    assert all(PART in fields for _, _, fields in stored(long))
+
+    for _ in range(12):
+        query = random_query(chance)
+        previews = [http.simulate_post("/v1/erasures", json={"query": query}).json for http in (short, long)]
+        assert previews[0]["messages"] == previews[1].get("found", 0), query
+        assert previews[0]["fields"] == previews[1]["fields"], query
+        if previews[0]["messages"] > 20:  # Keep records for the further queries.
+            continue
+        before = stored(long)
+
+        erase(short, query)
+        assert "warning" not in erase(long, query)
+
+        kept = {fields["n"] for _, _, fields in stored(short)}
+        assert [part for part in before if part[2]["n"] in kept] == stored(long), query
+    assert len(stored(short)) < 40
+    for system in systems:
+        system.scheduler.close()
+
+
+@pytest.mark.parametrize(
+    ("filler", "value", "query"),
+    [
+        ("lorem ipsum ", " Ada Lovelace ", '"Ada Lovelace"'),
+        ('{"id":1,"ok":true},', '{"email":"grace.hopper@example.org"},', "grace.hopper@example.org"),
+        ("a=1&", "&mail=alan.turing@example.org&", "alan.turing@example.org"),
+    ],
+    ids=["prose", "JSON", "form"],
+)
+def test_text_across_a_cut_is_erased(http, filler, value, query):
+    body = "dump " + filler * (70_000 // len(filler))
+    send(http, upload(body))
+    others = stored(http)
+    cut = len(others[0][0])
+    send(http, upload(*(body[: cut - back] + value + body[cut - back :] for back in (2_000, 24, 16, 8, 4))))
+
+    preview = erase(http, query)
+
+    assert others == stored(http)
+    assert (10, 5) == (preview["messages"], preview["found"])
+    assert [{"name": "msg", "messages": 5}] == preview["fields"]
+
+
+def test_a_number_that_a_cut_has_divided_is_not_taken_for_its_halves(http):
+    send(http, upload("x" * (MESSAGE_BYTES - 2) + "41001;" + "x" * 100))
+
+    assert stored(http)[1][0].startswith("1001;")
+    assert 0 == erase(http, "1001")["messages"]
+    assert 2 == erase(http, "41001")["messages"]
+
+
+def test_text_across_two_requests_of_the_collector_is_erased(http):
+    start = f"{TIME} INFO " + "x" * (2 * MESSAGE_BYTES) + ";ada@example.org"
+    (state,) = send(http, collect_chunks(chunk(start[:-5], end="limit"))).json["chunks"]
+    send(http, collect(start[state["taken"] :], is_first=False, cut=state["cut"]))
+
+    assert not any("ada@example.org" in text for text, _, _ in stored(http))
+    erase(http, "ada@example.org")
+    assert [] == stored(http)
+
+
+def test_a_condition_on_a_trace_reads_more_than_its_excerpt(http):
+    frames = ["\tat com.shop.Cart.add(Cart.java:41)"] * 1_500
+    trace = "\n".join(["java.lang.IllegalStateException: no", *frames, "Caused by: java.io.IOException: ada", *frames])
+    send(http, ship({"msg": "failed", "stack": trace}))
+
+    assert 0 == erase(http, "stack=*bob*")["messages"]
+    erase(http, "stack=*ada*")
+    assert [] == stored(http)
+
+
+def store_parts(system, *rows, **fields):
+    """Store parts of one time, given as (the end of the id, the part's number, its text)."""
+    system.store(
+        [Message(ids.id_at(TIME_NS, end), text, canonical({PART: part, **fields})) for end, part, text in rows]
+    )
+
+
+def test_equal_entries_whose_parts_alternate_are_all_erased(system, http):
+    texts = {"1/2": "by Ada ", "2/2": "Lovelace"}
+    numbers = ("1/2", "1/2", "2/2", "2/2")
+    store_parts(system, *((end, part, texts[part]) for end, part in enumerate(numbers)), **{ENTRY: "a1"})
+
+    assert "warning" not in erase(http, '"by Ada Love"')
+    assert [] == stored(http)
+
+
+@pytest.mark.parametrize(("ends", "left"), [((0, 1), 0), ((0, 5), 2)], ids=["certain", "uncertain"])
+def test_text_across_parts_without_a_hash_is_erased_or_warned_of(system, http, ends, left):
+    store_parts(system, (ends[0], "1/2", "by Ada "), (ends[1], "2/2", "Lovelace"))
+
+    assert "warning" not in erase(http, '"Lovely day"')
+    assert bool(left) == ("warning" in erase(http, '"Ada Lovelace"'))
+    assert left == len(stored(http))
+
+
+def test_a_request_to_the_nodes_has_whole_entries(system, monkeypatch):
+    monkeypatch.setattr(whole_entries, "PAGE_MESSAGES", 4)
+    http = http_with(system, message_bytes=512)
+    send(http, upload(*(f"ada {number} " + "word " * 250 for number in range(3))))
+
+    body, headers = {"query": "ada", "confirm": True}, {"Accept": "application/x-ndjson"}
+    progress = http.simulate_post("/v1/erasures", json=body, headers=headers).text.splitlines()
+
+    assert {0, 3, 6, 9} == {json.loads(line).get("erased", 0) for line in progress}
