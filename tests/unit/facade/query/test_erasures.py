@@ -182,7 +182,7 @@ def test_a_preview_of_a_few_messages_does_not_search_for_them_again(log, monkeyp
     preview = log.post(query="user=eve").json
 
     assert [("default", 1), ("web", 2)] == [(topic["name"], topic["messages"]) for topic in preview["topics"]]
-    assert 2 == len(scans)  # The second one is for the hint.
+    assert 3 == len(scans)  # The others are for long entries and for the hint.
 
 
 def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
