@@ -44,7 +44,7 @@ from facade.ingest.parsing.batch_parsing import BatchReader
 from facade.ingest.protocol_steps import ProtocolSteps
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.protocols.collector_chunks import ChunkReader
-from facade.ingest.record_types import NO_FIELDS, ExactRecord, Item, LogRecord, ParsedBatch, gathered
+from facade.ingest.record_types import ExactRecord, Item, LogRecord, ParsedBatch, gathered
 
 Encoded = Converted | Dropped | None  # None is a blank line.
 
@@ -139,20 +139,20 @@ class IngestPipeline:
             return [entry[row] for row in rows]
         records, all_notes = zip(*(_restored(message, adapter_steps) for message in entry), strict=True)
         is_part = bool(number_of(records[0].fields))
-        masked = resent_parts.masked(records, self._filter.maskers) if is_part else [self._masked(records[0])]
+        masked = resent_parts.masked(records, self._masked_parts) if is_part else [self._masked(records[0])]
         if masked == list(records):
             return [entry[row] for row in rows]
 
         limits = self._maker.limits
         if is_part:
-            parts = [resent_parts.Part(row, uuid.UUID(entry[row].id).int, records[row].fields) for row in rows]
-            masked = resent_parts.refitted(parts, [masked[row] for row in rows], limits, NO_FIELDS)
+            parts = [resent_parts.ResentPart(row, uuid.UUID(entry[row].id).int, records[row].fields) for row in rows]
+            masked = resent_parts.refitted(parts, [masked[row] for row in rows], limits.message_bytes, self._divider)
         results = []
         for row, record in zip(rows, masked, strict=True):
             message = entry[row]
             if (original := record.original()) and exceeds([as_unicode(original[0])], limits.message_bytes):
                 record = replace(record, text=original[0])  # noqa: PLW2901 (The parts of a pushed line add up to it.)
-            pieces = Divider(limits, record.shared, NO_FIELDS).parts(replace(record, key=message.id))
+            pieces = self._divider(record).parts(replace(record, key=message.id))
             for part_id, piece in zip(ids.derived_series(message.id), pieces, strict=False):
                 results.append(self._stored_as(message._replace(id=part_id), piece, all_notes[row]))
         return results
@@ -220,7 +220,20 @@ class IngestPipeline:
 
     def _with_joined_masks(self, items: Iterable[Item]) -> Iterator[Any]:
         """Mask the records that arrive as parts together. They then pass the masks again, like any other record."""
-        return resent_parts.masked_in_upload(items, self._filter.maskers, self._maker.limits, self._filter.defaults)
+
+        def prepared(parts: Sequence[resent_parts.ResentPart], records: Sequence[LogRecord]) -> list[LogRecord]:
+            masked = resent_parts.masked(records, self._masked_parts)
+            return resent_parts.refitted(parts, masked, self._maker.limits.message_bytes, self._divider)
+
+        return resent_parts.prepared_in_upload(items, prepared)
+
+    def _masked_parts(self, parts: list[LogRecord]) -> list[LogRecord]:
+        for masker in self._filter.maskers:
+            parts = masker.masked_parts(parts)
+        return parts
+
+    def _divider(self, record: LogRecord) -> Divider:
+        return Divider(self._maker.limits, record.shared, self._filter.defaults)
 
     def _masked(self, record: LogRecord) -> LogRecord:
         for masker in self._filter.maskers:

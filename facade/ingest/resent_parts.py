@@ -12,19 +12,18 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from common.config import Limits
 from common.formats.entry_parts import ENTRY, PART, number_of, total_of
 from facade.ingest.bulk_json_helpers import rows_with
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.record_splitting import Divider, hash_of, piece_count, with_carried_over
-from facade.ingest.filters.masking import Masker, record_of
+from facade.ingest.filters.masking import record_of
 from facade.ingest.record_types import DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord
 
 OPEN_ENTRIES = 20  # A stray part is compared with so many incomplete entries before it.
 HELD_RECORDS = 10_000  # In an upload, the parts of an entry are found if they lie within so many records.
 
 
-class Part(NamedTuple):
+class ResentPart(NamedTuple):
     """A part that has arrived.
 
     Attributes:
@@ -41,12 +40,16 @@ class Part(NamedTuple):
         return number_of(self.fields)
 
 
-def entries_among(parts: Iterable[Part]) -> list[list[Part]]:
+DividerFactory = Callable[[LogRecord], Divider]
+Prepare = Callable[[Sequence[ResentPart], Sequence[LogRecord]], list[LogRecord]]
+
+
+def entries_among(parts: Iterable[ResentPart]) -> list[list[ResentPart]]:
     """Group parts that come in any order by their entries, and sort each entry by its numbers.
 
     Parts without a hash are grouped by a guess if their ids are not consecutive. That can only make the masks see more.
     """
-    runs: dict[tuple[str, int], dict[int, Part]] = {}
+    runs: dict[tuple[str, int], dict[int, ResentPart]] = {}
     repeated = []
     for part in sorted(parts, key=lambda part: part.position):
         checkpoint()
@@ -56,7 +59,7 @@ def entries_among(parts: Iterable[Part]) -> list[list[Part]]:
 
     # A collector may have sent an entry in several requests, and a retry may have stored some of its parts later.
     entries = []
-    incomplete: dict[str, list[dict[int, Part]]] = {}  # by hash
+    incomplete: dict[str, list[dict[int, ResentPart]]] = {}  # by hash
     for run in (*runs.values(), *repeated):
         checkpoint()
         if is_complete(run.values()):
@@ -72,29 +75,27 @@ def entries_among(parts: Iterable[Part]) -> list[list[Part]]:
     return [[entry[number] for number in sorted(entry)] for entry in entries]
 
 
-def is_complete(parts: Collection[Part]) -> bool:
+def is_complete(parts: Collection[ResentPart]) -> bool:
     """True if some parts with different numbers are a whole entry."""
     last = max(parts, key=lambda part: part.number)
     return total_of(last.fields) == str(last.number) == str(len(parts))
 
 
-def masked(records: Sequence[LogRecord], maskers: Iterable[Masker]) -> list[LogRecord]:
+def masked(records: Sequence[LogRecord], mask: Callable[[list[LogRecord]], list[LogRecord]]) -> list[LogRecord]:
     """Mask the parts of an entry together. The fields that tie them together stay, whatever a pattern matches."""
     links = [{name: record.fields[name] for name in (PART, ENTRY) if name in record.fields} for record in records]
     unlinked = [
         replace(record, fields={name: value for name, value in record.fields.items() if name not in link})
         for record, link in zip(records, links, strict=True)
     ]
-    results = unlinked
-    for masker in maskers:
-        results = masker.masked_parts(results)
+    results = mask(unlinked)
     if results == unlinked:
         return list(records)
     return [replace(record, fields={**record.fields, **link}) for record, link in zip(results, links, strict=True)]
 
 
 def refitted(
-    parts: Sequence[Part], records: Sequence[LogRecord], limits: Limits, defaults: Mapping[str, Any]
+    parts: Sequence[ResentPart], records: Sequence[LogRecord], most_bytes: int, divider_for: DividerFactory
 ) -> list[LogRecord]:
     """Return a record for each part of an entry, after moving what does not fit a message on to the next part.
 
@@ -109,18 +110,14 @@ def refitted(
     for _, indexes in itertools.groupby(range(len(parts)), run_of):
         run = [records[index] for index in indexes]
         first = parts[len(results)]
-        results += _refitted_run(run, first, limits, defaults, is_whole=len(run) == len(parts) and is_complete(parts))
+        results += _refitted_run(
+            run, first, most_bytes, divider_for, is_whole=len(run) == len(parts) and is_complete(parts)
+        )
     return results
 
 
-def masked_in_upload(
-    items: Iterable[Item], maskers: Sequence[Masker], limits: Limits, defaults: Mapping[str, Any]
-) -> Iterator[Item]:
-    """Yield the items of an upload in their order, with the parts among them masked and refitted."""
-
-    def prepared(entry: Sequence[Part], records: Sequence[LogRecord]) -> list[LogRecord]:
-        return _with_hash(entry, refitted(entry, masked(records, maskers), limits, defaults))
-
+def prepared_in_upload(items: Iterable[Item], prepared: Prepare) -> Iterator[Item]:
+    """Yield the items of an upload in their order, with the parts of each entry as `prepared` returns them."""
     held: list[Item] = []  # all items from the first part on
     held_records = 0
     for item in items:
@@ -138,9 +135,7 @@ def masked_in_upload(
     yield from _with_prepared_parts(held, prepared)
 
 
-def _with_prepared_parts(
-    items: list[Item], prepared: Callable[[Sequence[Part], Sequence[LogRecord]], list[LogRecord]]
-) -> list[Item]:
+def _with_prepared_parts(items: list[Item], prepared: Prepare) -> list[Item]:
     """Replace the parts in a list of items by what `prepared` makes of them, and return the list."""
     records = {}
     for row, item in enumerate(items):
@@ -150,14 +145,17 @@ def _with_prepared_parts(
             if number_of(record.fields) and not record.original():
                 records[row] = record
 
-    for entry in entries_among(Part(row, _position(record, row), record.fields) for row, record in records.items()):
-        for part, record in zip(entry, prepared(entry, [records[part.row] for part in entry]), strict=True):
+    for entry in entries_among(
+        ResentPart(row, _position(record, row), record.fields) for row, record in records.items()
+    ):
+        results = _with_hash(entry, prepared(entry, [records[part.row] for part in entry]))
+        for part, record in zip(entry, results, strict=True):
             if record != records[part.row]:
                 items[part.row] = record
     return items
 
 
-def _with_hash(entry: Sequence[Part], records: list[LogRecord]) -> list[LogRecord]:
+def _with_hash(entry: Sequence[ResentPart], records: list[LogRecord]) -> list[LogRecord]:
     """Give a hash to parts that only their former ids tie together, because an upload gives them new ids."""
     has_ids = all(part.position != part.row for part in entry)
     are_consecutive = len({part.position - part.number for part in entry}) == 1
@@ -188,20 +186,20 @@ def _position(record: LogRecord, row: int) -> int:
 
 
 def _refitted_run(
-    run: list[LogRecord], first: Part, limits: Limits, defaults: Mapping[str, Any], *, is_whole: bool
+    run: list[LogRecord], first: ResentPart, most_bytes: int, divider_for: DividerFactory, *, is_whole: bool
 ) -> list[LogRecord]:
     """Refit consecutive parts. `is_whole` says that they are all parts of their entry."""
     # A field that no longer fits moves to the end of the text.
     all_fields = []
     texts = [record.text for record in run]
     for record in run:
-        fields, lines = Divider(limits, record.shared, defaults).without_excess_fields(record)
+        fields, lines = divider_for(record).without_excess_fields(record)
         all_fields.append(fields)
         texts[-1] = "\n".join([texts[-1], *lines])
-    texts = with_carried_over(texts, limits.message_bytes)
+    texts = with_carried_over(texts, most_bytes)
 
     # More parts need new numbers. Parts that are not here may have those already, so these also get a new hash.
-    if added := piece_count(texts[-1], limits.message_bytes) - 1:
+    if added := piece_count(texts[-1], most_bytes) - 1:
         last = first.number + len(run) - 1
         link = hash_of(replace(run[0], key=str(first.position), text="".join(texts)))
         totals = [last + added] * (len(run) - 1) + [last] if is_whole else ["?"] * len(run)  # see `Divider.parts`
@@ -217,19 +215,19 @@ def _refitted_run(
     return results
 
 
-def _hash_in(part: Part) -> str:
+def _hash_in(part: ResentPart) -> str:
     return str(part.fields.get(ENTRY, ""))
 
 
-def _any_of(entry: Mapping[int, Part]) -> Part:
+def _any_of(entry: Mapping[int, ResentPart]) -> ResentPart:
     return next(iter(entry.values()))
 
 
-def _may_be_of(entry: Mapping[int, Part], run: Mapping[int, Part]) -> bool:
+def _may_be_of(entry: Mapping[int, ResentPart], run: Mapping[int, ResentPart]) -> bool:
     totals = {total_of(_any_of(parts).fields) for parts in (entry, run)} - {"?"}
     return len(totals) <= 1 and entry.keys().isdisjoint(run.keys())
 
 
-def _equal_fields(entry: Mapping[int, Part], run: Mapping[int, Part]) -> int:
+def _equal_fields(entry: Mapping[int, ResentPart], run: Mapping[int, ResentPart]) -> int:
     fields = _any_of(entry).fields
     return sum(fields.get(name) == value for name, value in _any_of(run).fields.items())

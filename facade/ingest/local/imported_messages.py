@@ -43,7 +43,7 @@ class ImportMasker:
         }
         self.incomplete = 0
 
-    def masked(self, client: Client, messages: Iterable[Message]) -> Iterator[Message]:
+    def to_store(self, client: Client, messages: Iterable[Message]) -> Iterator[Message]:
         """Yield what to store for the messages. It may be more, if their masks no longer fit. Raises ServiceError."""
         for entry, is_complete in _entries(messages):
             if not is_complete and entry[0].topic in self._masked_topics:
@@ -122,9 +122,9 @@ def _entries(messages: Iterable[Message]) -> Iterator[tuple[list[Message], bool]
 
 def _grouped(messages: Sequence[Message]) -> list[tuple[list[Message], bool]]:
     """Group parts by their entries, in the order of their arrival, and say of each entry whether it is complete."""
-    by_topic: dict[str, dict[str, resent_parts.Part]] = {}  # The inner keys are the ids, which may be repeated.
+    by_topic: dict[str, dict[str, resent_parts.ResentPart]] = {}  # The inner keys are the ids, which may be repeated.
     for row, message in enumerate(messages):
-        part = resent_parts.Part(row, uuid.UUID(message.id).int, fields_of(message.fields))
+        part = resent_parts.ResentPart(row, uuid.UUID(message.id).int, fields_of(message.fields))
         by_topic.setdefault(message.topic, {})[message.id] = part
     entries = [entry for parts in by_topic.values() for entry in resent_parts.entries_among(parts.values())]
     entries.sort(key=lambda entry: max(part.row for part in entry))

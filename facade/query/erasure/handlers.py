@@ -102,7 +102,7 @@ class _Matches:
     sample: list[Message]
     by_topic: dict[str, int]
     short: int = 0
-    entries: Sequence[whole_entries.Entry] = ()
+    entries: Sequence[whole_entries.MatchedEntry] = ()
     warning: str = ""
 
     @property

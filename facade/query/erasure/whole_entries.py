@@ -46,7 +46,7 @@ from facade.regex_thread import offloaded
 _TEXTS = (Builtin.TEXT, Builtin.ANY_TEXT)
 
 
-class Entry(NamedTuple):
+class MatchedEntry(NamedTuple):
     """A long entry that an erasure takes. It has no texts, because the matches may have gigabytes of them."""
 
     part_ids: list[str]
@@ -71,7 +71,7 @@ class MatchingEntries:
         self._staged = staged_of(query.search)
         self._terms = list(terms(self._staged.conditions))
         self._decided = set[str]()  # the ids of all parts of the entries so far
-        self.entries: list[Entry] = []
+        self.entries: list[MatchedEntry] = []
         self.sample: list[Message] = []
         self.uncertain: list[str] = []
 
@@ -115,7 +115,7 @@ class MatchingEntries:
             self.uncertain.append(candidate.id)
         if is_erased:
             subjects = run(partial(matched_subjects, entry, self._staged))
-            self.entries.append(Entry(sorted(part_ids), candidate.topic, subjects))
+            self.entries.append(MatchedEntry(sorted(part_ids), candidate.topic, subjects))
             self.sample = [*self.sample, self._to_show(parts, candidate)][-self._sample_size :]
 
     def _with_equal_entries(self, parts: list[Message]) -> tuple[list[Message], set[str]]:
@@ -177,7 +177,7 @@ def without_parts(search: Search) -> Search:
     return encoded_search(StagedQuery(condition, staged.stages) if staged.stages else condition)
 
 
-def in_requests(entries: Iterable[Entry]) -> Iterator[list[str]]:
+def in_requests(entries: Iterable[MatchedEntry]) -> Iterator[list[str]]:
     """Yield the ids of the entries in lists for one request each, without dividing an entry that fits into one.
 
     What an interruption leaves of a divided entry may no longer match, and so would survive a repeat of the erasure.

@@ -365,7 +365,7 @@ def import_lines(
     lowest_id_by_topic = {"": "", **(declared or {})}
     messages = _parse_messages(lines, topic, lowest_id_by_topic)
     if masker:
-        messages = masker.masked(client, messages)
+        messages = masker.to_store(client, messages)
     batches = batched(messages, content_bytes, max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES)
     count = 0
     refused: list[str] = []  # why messages were not stored, such as those that retention would remove at once
