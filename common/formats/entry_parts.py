@@ -11,8 +11,9 @@ LONGEST_ENTRY_BYTES = 1_000_000  # limit on the text of all parts of an entry, u
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the entry is in a later request
 ENTRY = "threefold.entry"  # a hash that all parts of an entry share; older parts lack it
 LATER_PART = "^(?:[2-9]|[1-9][0-9]+)/"  # matches the value of PART in all parts but the first; also valid for RE2
+ANY_PART = "^([1-9][0-9]{0,9})/"  # the same for all parts
 
-_NUMBER = re.compile("([1-9][0-9]{0,9})/")
+_NUMBER = re.compile(ANY_PART)
 
 
 def number_of(fields: Mapping[str, object]) -> int:
@@ -24,6 +25,11 @@ def number_of(fields: Mapping[str, object]) -> int:
 def may_have_part(encoded_fields: Iterable[str]) -> bool:
     """False if none of some messages is a part. It takes their fields as JSON, and is much faster than parsing that."""
     return PART in "".join(encoded_fields)
+
+
+def total_of(fields: Mapping[str, object]) -> str:
+    """Return the number of parts that a part states for its entry, or "?"."""
+    return str(fields[PART]).partition("/")[2]
 
 
 def is_later(part: str) -> bool:

@@ -19,7 +19,6 @@ from common.query.conditions.condition_tree import (
     And,
     Builtin,
     Condition,
-    Contains,
     IsNumber,
     Not,
     Or,
@@ -36,7 +35,6 @@ from common.query.protocol.search import CACHED_SEARCHES, encoded_search, staged
 
 FIRST_OR_WHOLE = Not(Regex(PART, LATER_PART))
 
-_ANY_PART = Or((Contains(PART, ""), Not(Contains(PART, ""))))  # Every message meets it.
 _NOTHING = Or(())
 
 
@@ -71,11 +69,6 @@ def each_entry_once(search: Search) -> Search:
     """Narrow a search to the messages that count, for a list of the examples behind a count."""
     narrowed = _narrowed(search, counted(search))
     return narrowed if len(narrowed.tree) <= TREE_CHARACTERS else search
-
-
-def each_part(search: Search) -> Search:
-    """Return a search with the same matches, all of which count."""
-    return _narrowed(search, _ANY_PART)
 
 
 def _narrowed(search: Search, condition: Condition) -> Search:
