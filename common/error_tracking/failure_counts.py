@@ -11,6 +11,9 @@ copy which falls into the next step is still paired.
 
 A table with steps is costly, and usually one sender has reported every failure, while the others have lost or sampled
 some. So the list and the page of an error take that sender's total, unless the messages' times contradict it.
+
+A limited mark may hide an event and leave its copy open. So the rows of such an error come with their `failures`, which
+were counted before they were divided; see `messages_of_one_failure.py`.
 """
 
 import itertools
@@ -37,12 +40,13 @@ def count_failures(rows: Sequence[Occurrences]) -> int:
 
 def failures_by_row(rows: Sequence[Occurrences]) -> list[int]:
     """Return for each row how many of its messages are not copies. A failure counts in the row of its best message."""
+    tallies = [_Tally(lines, lines.messages if lines.failures is None else lines.failures) for lines in rows]
     if len({lines.sender for lines in rows}) <= 1:
-        return [lines.messages for lines in rows]
-    tallies = [_Tally(lines, lines.messages) for lines in rows]
+        return [tally.failures for tally in tallies]
     by_error = defaultdict[tuple[MarkScope, str], list[_Tally]](list)
     for tally in sorted(tallies, key=lambda tally: tally.lines.first_ms):
-        by_error[tally.lines.scope, tally.lines.key].append(tally)
+        if tally.lines.failures is None:
+            by_error[tally.lines.scope, tally.lines.key].append(tally)
 
     for of_error, sender in itertools.product(by_error.values(), (Sender.SDK_LOG, Sender.LINE, Sender.ACCESS_LINE)):
         copies = [tally for tally in of_error if tally.lines.sender is sender]
@@ -64,6 +68,9 @@ def trend_from_totals(rows: Sequence[Occurrences], messages: Counter[int], step_
     room for them, so the shape is approximate if only some failures have one. Return `messages` itself if there are no
     copies, and None if the other senders cannot all be copies. Then only `failures_by_row` with steps can tell.
     """
+    for lines in rows:
+        if lines.failures is not None:
+            return None
     if len({lines.sender for lines in rows}) <= 1:
         return messages
     totals_by_scope: dict[MarkScope, dict[Sender, _SenderTotal]] = defaultdict(lambda: defaultdict(_SenderTotal))

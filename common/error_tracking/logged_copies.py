@@ -3,6 +3,7 @@
 Django both sends and logs a crash, but only the event has an environment and a release. So a line that lacks one of
 these *follows* an event of the same topic, service and kind within WINDOW_MS, before or after it, and takes what it
 lacks from that event. Any other line counts alone. A line never follows an event of another environment or release.
+It takes no route or host in this way; `messages_of_one_failure.py` decides that.
 
 Some copies cannot have their event's kind: the line lacks the logger's template or Go's stack trace, or it has a prefix
 such as `ERROR shop.sync`. Such an event has a *quote*, which usually is the pattern of its message. A line whose kind
@@ -22,7 +23,7 @@ import functools
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from common import ids
 from common.error_tracking.marks.error_states import Occurrences, Sender, occurrences_from_rows, occurrences_plan
@@ -55,14 +56,23 @@ _FIELDS_OF_EVENTS = sentry_fields.ENVIRONMENT, sentry_fields.RELEASE, sentry_fie
 EVENTS = encoded_search(parse(" OR ".join(f"{name}=*" for name in _FIELDS_OF_EVENTS)))
 _COUNT = encoded_plan(parse_table("| stats count()").plan)
 _COUNT_BY_SERVICE = encoded_plan(parse_table(f"| stats count(), count({sentry_fields.REQUEST_URL}) by @service").plan)
-_FAILED_REQUESTS = encoded_search(
-    parse(f"{STATUS} = {CRASH_STATUS} OR ({sentry_fields.FINGERPRINT}=* {sentry_fields.REQUEST_URL}=*)")
-)
+EVENTS_OF_REQUESTS = f"{sentry_fields.FINGERPRINT}=* {sentry_fields.REQUEST_URL}=*"
+_FAILED_REQUESTS = encoded_search(parse(f"{STATUS} = {CRASH_STATUS} OR ({EVENTS_OF_REQUESTS})"))
 _REQUEST_OF_EVENT = (
     Dimension("method", Value(sentry_fields.REQUEST_METHOD)),
     Dimension("url", Value(f"@shape({sentry_fields.REQUEST_URL})")),
 )
 
+
+class _Timed(Protocol):
+    @property
+    def first_ms(self) -> int: ...
+
+    @property
+    def last_ms(self) -> int: ...
+
+
+_Row = TypeVar("_Row", bound=_Timed)
 _Result = TypeVar("_Result")
 Reads = Generator[Tabulate, Answer, _Result]  # It yields requests, and is sent the whole answer to each.
 _Error = tuple[MarkScope, str]  # a scope, and the key that the lines have themselves
@@ -76,7 +86,6 @@ def follow_events(
     step_ms: int = 0,
     by_sender: bool = True,
     other_events: Iterable[Occurrences] = (),
-    limits: Sequence[str] = (),
 ) -> Reads[list[Occurrences]]:
     """Return `occurrences` with `Occurrences.event` set for the copies. A row is divided if only some lines are copies.
 
@@ -88,10 +97,9 @@ def follow_events(
         step_ms: that table's step, which no row of the result crosses.
         by_sender: whether that table tells events from lines.
         other_events: further events whose quotes count.
-        limits: the `limit_values` that the caller needs.
     """
     known_events = [row for row in itertools.chain(occurrences, other_events) if row.is_event]
-    occurrences, access_lines = yield from _follow_requests(occurrences, known_events, limits)
+    occurrences, access_lines = yield from _follow_requests(occurrences, known_events)
     quotes = _quotes_in(occurrences, [row for row in known_events if row.quote])
     wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
     wanted = [lines for lines in wanted if not lines.is_event]
@@ -113,13 +121,12 @@ def follow_events(
     doubtful = [lines for lines in wanted if lines not in certain]
 
     # Rows are read again by time, so a row that overlaps a doubtful one must not be counted from this table as well.
-    fine_step_ms = WINDOW_MS if step_ms % WINDOW_MS == 0 else min(step_ms, WINDOW_MS // 2)
     doubtful_origins = {lines.origin for lines in doubtful}
     decided = [lines for lines in examined if lines.origin not in doubtful_origins]
-    runs = _runs((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
+    runs = runs_of((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
     for rows, is_doubtful in _batches(runs, set(doubtful)):
         if is_doubtful:
-            result += yield from _read_closely(rows, quotes, search, fine_step_ms, limits, by_sender=by_sender)
+            result += yield from _read_closely(rows, quotes, search, fine_step_ms(step_ms), by_sender=by_sender)
         else:
             decided += rows
     for lines in decided:
@@ -127,18 +134,23 @@ def follow_events(
     return result + access_lines
 
 
+def fine_step_ms(step_ms: int) -> int:
+    """Return a step of at most WINDOW_MS that divides the step of a table."""
+    return WINDOW_MS if step_ms % WINDOW_MS == 0 else min(step_ms, WINDOW_MS // 2)
+
+
 def _follow_requests(
-    occurrences: Sequence[Occurrences], known_events: Iterable[Occurrences], limits: Sequence[str]
+    occurrences: Sequence[Occurrences], known_events: Iterable[Occurrences]
 ) -> Reads[tuple[Sequence[Occurrences], list[Occurrences]]]:
     """Divide a table into its other rows, and the access lines that follow an error among `known_events`."""
     errors = {(row.scope, row.key) for row in known_events if row.sender is Sender.EVENT}
     scopes = {scope for scope, _ in errors}
-    crashes = set(filter(_is_crash, {lines.key for lines in occurrences})) if scopes else set()
+    crashes = set(filter(is_crash, {lines.key for lines in occurrences})) if scopes else set()
     candidates = [row for row in occurrences if row.key in crashes and row.scope in scopes and not row.is_event]
     if not candidates:
         return occurrences, []
 
-    rows_by_request = yield from _read_requests(candidates, limits)
+    rows_by_request = yield from _read_requests(candidates)
     partners = [
         event._replace(quote=request_key)
         for (_, request_key), rows in rows_by_request.items()
@@ -155,17 +167,17 @@ def _follow_requests(
     return [lines for lines in occurrences if lines not in replaced], copies
 
 
-def _is_crash(key: str) -> bool:
+def is_crash(key: str) -> bool:
     """True for the key of a request with CRASH_STATUS."""
     return key.endswith(CRASH_STATUS) and bool(classify_record.request_of(key))
 
 
-def _read_requests(lines: Sequence[Occurrences], limits: Sequence[str]) -> Reads[dict[_Error, list[Occurrences]]]:
+def _read_requests(lines: Sequence[Occurrences]) -> Reads[dict[_Error, list[Occurrences]]]:
     """Read the access lines with CRASH_STATUS and the events around some lines, by the key of their request.
 
     The user's search does not apply, because it could leave out the very lines that have no event.
     """
-    after, before = _id_bounds(min(map(_first_ms, lines)) - WINDOW_MS, max(row.last_ms for row in lines) + WINDOW_MS)
+    after, before = id_bounds(min(map(_first_ms, lines)) - WINDOW_MS, max(row.last_ms for row in lines) + WINDOW_MS)
     search = narrowed_search(_FAILED_REQUESTS, in_services({row.scope.service for row in lines}))
     answer = yield Tabulate(after=after, before=before, search=search, plan=_COUNT_BY_SERVICE)
     # The quiet services come first, so that a flood in one leaves the others paired.
@@ -176,14 +188,14 @@ def _read_requests(lines: Sequence[Occurrences], limits: Sequence[str]) -> Reads
     if not services:
         return {}
 
-    plan = occurrences_plan(WINDOW_MS, by_sender=True, limits=limits, with_examples=False, also_by=_REQUEST_OF_EVENT)
+    plan = occurrences_plan(WINDOW_MS, by_sender=True, with_examples=False, also_by=_REQUEST_OF_EVENT)
     search = narrowed_search(_FAILED_REQUESTS, in_services(services))
     answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
     table = list(answer.rows())
     method_column, url_column = map(list(plan.stages[0].writes()).index, ("method", "url"))
     rows_by_request = defaultdict[_Error, list[Occurrences]](list)
     # Many rows have the same request, so each is parsed only once.
-    is_request = functools.cache(_is_crash)
+    is_request = functools.cache(is_crash)
     key_of_request = functools.cache(_key_of_crash)
     for cells, row in zip(table, occurrences_from_rows(plan, table), strict=True):
         if row.sender is Sender.EVENT:
@@ -203,7 +215,7 @@ def _key_of_crash(method: str | None, url: str | None) -> str:
 def _sole_cause(rows: Iterable[Occurrences]) -> list[Occurrences]:
     """Return the events among the rows of one request, if they are one error and explain all its lines; or else []."""
     partners: list[Occurrences] = []
-    for burst in _runs(rows, WINDOW_MS):
+    for burst in runs_of(rows, WINDOW_MS):
         events = [row for row in burst if row.is_event]
         line_count = sum(row.messages for row in burst if not row.is_event)
         if not line_count:
@@ -219,7 +231,6 @@ def _read_closely(
     quotes: Mapping[_Error, list[str]],
     search: Search,
     step_ms: int,
-    limits: Sequence[str],
     *,
     by_sender: bool,
 ) -> Reads[list[Occurrences]]:
@@ -229,7 +240,7 @@ def _read_closely(
     services = {lines.scope.service for lines in doubtful}
     events_search = narrowed_search(EVENTS, in_services(services) if may_differ_in_kind else condition_for(doubtful))
     events = _Events(
-        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms, limits)), doubtful, quotes
+        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful, quotes
     )
     result: list[Occurrences] = []
     mixed = []
@@ -247,7 +258,7 @@ def _read_closely(
     origins = {lines.origin for lines in mixed}
     result = [lines for lines in result if lines.origin not in origins]
     lines_search = narrowed_search(search, condition_for(mixed))
-    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, limits, by_sender=by_sender)):
+    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, by_sender=by_sender)):
         if lines.origin in origins:
             result += events.copies(lines) if events.cover(lines) else [lines]
     return result
@@ -303,7 +314,7 @@ class _Events:
         for error, rows in by_error.items():
             # An event and its copy may fall into neighbouring steps, so longer runs are compared too.
             for gap_ms in (0, WINDOW_MS):
-                for run in _runs([*rows, *self._rows[error]], gap_ms):
+                for run in runs_of([*rows, *self._rows[error]], gap_ms):
                     logged = [row for row in run if not row.is_event]
                     line_count = sum(row.messages for row in logged)
                     event_count = sum(row.messages for row in run) - line_count
@@ -316,7 +327,7 @@ class _Events:
         near = sorted(self.near(lines), key=lambda row: distance_ms(lines, row))
         limit_ms = distance_ms(lines, near[0]) + TIE_MS
         nearest = [row for row in near if distance_ms(lines, row) <= limit_ms]
-        if lines.messages == 1 or len({(row.origin, row.limit_values) for row in nearest}) == 1:
+        if lines.messages == 1 or len({row.origin for row in nearest}) == 1:
             yield lines.following(near[0])
             return
         event_count = sum(row.messages for row in nearest)
@@ -374,7 +385,7 @@ def _may_follow(lines: Occurrences, event: Occurrences) -> bool:
     return True
 
 
-def _first_ms(row: Occurrences) -> int:
+def _first_ms(row: _Timed) -> int:
     return row.first_ms
 
 
@@ -383,9 +394,9 @@ def distance_ms(lines: Occurrences, event: Occurrences) -> int:
     return max(event.first_ms - lines.last_ms, lines.first_ms - event.last_ms, 0)
 
 
-def _runs(rows: Iterable[Occurrences], gap_ms: int) -> list[list[Occurrences]]:
+def runs_of(rows: Iterable[_Row], gap_ms: int) -> list[list[_Row]]:
     """Divide rows wherever more than `gap_ms` pass between them."""
-    runs: list[list[Occurrences]] = []
+    runs: list[list[_Row]] = []
     end_ms = 0
     for row in sorted(rows, key=_first_ms):
         if not runs or row.first_ms > end_ms + gap_ms:
@@ -414,12 +425,12 @@ def condition_for(rows: Iterable[Occurrences]) -> Condition:
 
 def _has_events_near(rows: Sequence[Occurrences]) -> Reads[bool]:
     """Check whether any SDK has sent anything around the time of these rows. Without SDKs, indexes answer at once."""
-    after, before = _id_bounds(min(map(_first_ms, rows)) - WINDOW_MS, max(row.last_ms for row in rows) + WINDOW_MS)
+    after, before = id_bounds(min(map(_first_ms, rows)) - WINDOW_MS, max(row.last_ms for row in rows) + WINDOW_MS)
     answer = yield Tabulate(after=after, before=before, search=EVENTS, plan=_COUNT)
     return any(count for (count,) in answer.rows())
 
 
-def _id_bounds(first_ms: int, last_ms: int) -> tuple[str, str]:
+def id_bounds(first_ms: int, last_ms: int) -> tuple[str, str]:
     """Return the exclusive bounds that include both times."""
     after = ids.last_id(first_ms - 1) if first_ms > 0 else ""
     before = ids.first_id(last_ms + 1) if last_ms < ids.HIGHEST_MS else ""
@@ -427,9 +438,9 @@ def _id_bounds(first_ms: int, last_ms: int) -> tuple[str, str]:
 
 
 def _read(
-    search: Search, first_ms: int, last_ms: int, step_ms: int, limits: Sequence[str], *, by_sender: bool = True
+    search: Search, first_ms: int, last_ms: int, step_ms: int, *, by_sender: bool = True
 ) -> Reads[list[Occurrences]]:
-    plan = occurrences_plan(step_ms, by_sender=by_sender, limits=limits)
-    after, before = _id_bounds(first_ms, last_ms)
+    plan = occurrences_plan(step_ms, by_sender=by_sender)
+    after, before = id_bounds(first_ms, last_ms)
     answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
     return list(occurrences_from_rows(plan, answer.rows()))

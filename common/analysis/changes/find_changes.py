@@ -24,6 +24,7 @@ from common.analysis.changes import (
 )
 from common.analysis.changes.baseline_periods import DAY_MS, MINUTE_MS, SECOND_MS, Timeline, timeline_of
 from common.analysis.changes.hiding_ignored_errors import IgnoredKinds
+from common.analysis.changes.leaving_out_copies import is_rise_of_errors, without_copies
 from common.analysis.changes.log_queries import MAX_GROUPS, CountsByGroup, LogReader, RequestGenerator
 from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.ranking.ranked_rows import rank
@@ -31,7 +32,6 @@ from common.analysis.changes.release_detection import find_releases
 from common.analysis.changes.report_schema import ChangeReport, ChangeRow, RareLine
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity
-from common.error_tracking.marks.error_states import MarksOnEvents
 from common.error_tracking.marks.mark_storage import StoredMark
 from common.protocol.search import NO_SEARCH, Search
 from common.query.error_tracking import classify_record
@@ -87,9 +87,9 @@ def find_changes(
         timeline, services = yield from _count_kinds(reader, planned)
 
     findings = yield from _run_detectors(reader, services, timeline)
-    has_errors = any(map(_is_rise_of_errors, findings))
+    has_errors = any(map(is_rise_of_errors, findings))
     sdk_services = (yield from reader.services_with_events(timeline.range)) if has_errors else set()
-    findings = yield from _without_copies(findings, sdk_services, reader, timeline)
+    findings = yield from without_copies(findings, services, sdk_services, reader, timeline)
 
     ignored = IgnoredKinds(question.marks)
 
@@ -212,34 +212,12 @@ def _find_falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -
             yield from (missed_scheduled_jobs.missed_run_of(variant, timeline) for variant in series.variants)
 
 
-def _is_rise_of_errors(finding: Deviation) -> bool:
-    return finding.type in ("new", "rose") and finding.series.severity > Severity.HARMLESS
-
-
-def _without_copies(
-    findings: list[Deviation], sdk_services: set[str | None], reader: LogReader, timeline: Timeline
-) -> RequestGenerator[list[Deviation]]:
-    """Leave out the findings whose lines are all logged copies of events that have another kind, as Errors does."""
-    services = sdk_services & {finding.series.service for finding in findings if _is_rise_of_errors(finding)}
-    if not services:
-        return findings
-    occurrences = yield from reader.occurrences(timeline.range, services, MarksOnEvents(()))
-    copies = {(lines.scope.service, lines.logged_key) for lines in occurrences if lines.logged_key}
-    others = {(lines.scope.service, lines.key) for lines in occurrences}
-
-    def is_copy(series: LineSeries) -> bool:
-        kinds = {(series.service, member.key) for member in series.members or [series]}
-        return not kinds.isdisjoint(copies) and kinds.isdisjoint(others)
-
-    return [finding for finding in findings if not (_is_rise_of_errors(finding) and is_copy(finding.series))]
-
-
 def _count_copies(
     rows: Sequence[Deviation], sdk_services: set[str | None], reader: LogReader
 ) -> RequestGenerator[None]:
     """Set `copies` in the listed findings of new or rising errors, so that their summaries count each failure once."""
     for finding in (finding for row in rows for finding in (row, *row.others[: report_schema.LISTED_OTHERS])):
-        if _is_rise_of_errors(finding) and finding.lines > 1 and finding.series.service in sdk_services:
+        if is_rise_of_errors(finding) and finding.lines > 1 and finding.series.service in sdk_services:
             copies = yield from reader.copies(finding.start_ms, finding.end_ms, query_of(finding.series))
             finding.copies = min(copies, finding.lines - 1)  # More lines may have arrived since they were counted.
 

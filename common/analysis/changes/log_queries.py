@@ -135,7 +135,7 @@ class LogReader:
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         answer: Answer = yield request
         occurrences = list(occurrences_from_rows(plan, self.paced(answer.rows())))
-        return (yield from ready_for_marks(occurrences, request, marks, by_sender=True))
+        return (yield from ready_for_marks(occurrences, request, marks))
 
     def services_with_events(self, period: SteppedPeriod) -> RequestGenerator[set[str | None]]:
         """Return the services from which a Sentry SDK has sent anything in a period."""

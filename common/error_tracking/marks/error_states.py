@@ -69,13 +69,13 @@ class Occurrences(NamedTuple):
     logged_key: str = ""  # the key that copies have themselves, if they have taken another from their event
     quote: str = ""  # for events, the end of their copies' kind; see `classify_record`
     limit_values: LimitValues = ()  # only those that a table was asked for; see `limited_lines.py`
+    partner_values: LimitValues = ()  # those that other messages about the same failures have
+    failures: int | None = None  # how many failures count in this row, if a limited mark has divided its error
 
     @property
     def all_limit_values(self) -> LimitValues:
-        """The lines' own `limit_values`, and for logged copies those of their event that they lack."""
-        if not (self.event and self.event.limit_values):
-            return self.limit_values
-        return tuple((dict(self.event.limit_values) | dict(self.limit_values)).items())
+        """The values to which marks apply. A limit may have two, as when an SDK and a collector name the host."""
+        return self.limit_values + self.partner_values
 
     @property
     def is_sent(self) -> bool:
@@ -181,7 +181,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
         limit_values = limit_values_in(dict(zip(names, cells, strict=True)), limits) if limits else ()
         place = scope_of(topic, service), environment, release, key
         counts = int(messages), int(last_ms), int(first_ms)
-        yield Occurrences._make((*place, *counts, level, last_id, sender, None, "", quote, limit_values))
+        yield Occurrences._make((*place, *counts, level, last_id, sender, None, "", quote, limit_values, (), None))
 
 
 class MarkVerdicts:
@@ -214,7 +214,7 @@ class MarkVerdicts:
             return None
         # The kinds are computed from the keys, so these identify them without that work.
         event_environment = lines.event.environment if lines.event else None
-        limit_values = lines.all_limit_values if lines.event else lines.limit_values
+        limit_values = lines.all_limit_values
         cache_key = lines.scope, lines.key, lines.logged_key, lines.environment, event_environment, limit_values
         if cache_key not in self._mark_cache:
             mark = self._index.find(lines.scope, lines.kind, lines.environment, event_environment, limit_values)
@@ -252,23 +252,19 @@ class LimitedMarks:
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         limited = [mark for mark in marks if mark.only]
-        self.names = [name for name in DIMENSION_OF if name in _limit_names(limited)]
+        used = {mark.only.by for mark in limited if mark.only}
+        self.names = [name for name in DIMENSION_OF if name in used]
         index = MarkIndex(limited)
-        self._names_for = functools.cache(
-            lambda scope, key: _limit_names(index.on_kind(scope, classify_record.spelled(key)))
-        )
+        self._is_marked = functools.cache(lambda scope, key: bool(index.on_kind(scope, classify_record.spelled(key))))
+        self._verdicts = MarkVerdicts(limited)
 
     def concern(self, lines: Occurrences) -> bool:
         """True if one of the marks is on the kind of these lines, so that their `limit_values` are needed."""
-        return bool(self.names and self._names_for(lines.scope, lines.key))
+        return bool(self.names and self._is_marked(lines.scope, lines.key))
 
-    def need_event_of(self, lines: Occurrences) -> bool:
-        """True if one of the marks on the kind of these lines names a value that they lack, such as a route."""
-        return bool(self.names and self._names_for(lines.scope, lines.key) - dict(lines.limit_values).keys())
-
-
-def _limit_names(marks: Iterable[StoredMark]) -> set[str]:
-    return {mark.only.by for mark in marks if mark.only}
+    def cover(self, lines: Occurrences) -> bool:
+        """True if one of the marks applies to these lines."""
+        return self._verdicts.mark_of(lines) is not None
 
 
 class MarksOnEvents:
@@ -292,11 +288,9 @@ class MarksOnEvents:
         return self._has_marks
 
     def matter_for(self, lines: Occurrences) -> bool:
-        """True if a mark on these lines' kind depends on an environment, a release or another value that they lack."""
+        """True if a mark on these lines' kind depends on an environment or a release that they lack."""
         if not self._has_marks:
             return False
-        if self.limited.need_event_of(lines):
-            return True
         if (lines.environment and lines.release) or not self._may_be_marked(lines.key):
             return False
         if not lines.environment and self._by_environment.mark_of(lines):

@@ -51,7 +51,8 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     # Marks are people's decisions to ignore or resolve an error. They determine its state.
     all_marks = read_marks(reader.client, request.context.timing)
     occurrences: Sequence[Occurrences] = [group.as_occurrences() for group in groups]
-    if any(map(MarksOnEvents(all_marks).matter_for, occurrences)):
+    narrow_marks = MarksOnEvents(all_marks)
+    if any(narrow_marks.matter_for(lines) or narrow_marks.limited.concern(lines) for lines in occurrences):
         span = impact_counts.time_span(groups)
         occurrences = reader.occurrences(query, *span, trend_step_ms(*span), all_marks)
     state, marks = state_and_marks(all_marks, occurrences)
@@ -62,7 +63,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     releases = _truncate_with_note(reader, "releases", releases)
     environments = impact_counts.affected(groups, operator.attrgetter("environment"))
     environments = _truncate_with_note(reader, "environments", environments)
-    hosts = impact_counts.affected(groups, operator.attrgetter("host"))
+    hosts = impact_counts.hosts_of(groups)
     hosts = _truncate_with_note(reader, "hosts", hosts)
     places, users = read_places_and_users(reader, query, groups)
     places = {name: _truncate_with_note(reader, name.replace("_", " "), values) for name, values in places.items()}

@@ -3,15 +3,19 @@
 The first table covers the whole log. The others read only the time between the error's first and last line.
 """
 
+import operator
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
+
+from msgspec.structs import replace
 
 from common import ids
 from common.error_tracking.failure_counts import count_failures, failure_trend, failures_by_row
 from common.error_tracking.logged_copies import WINDOW_MS
 from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences, Sender, listed_keys
-from common.error_tracking.marks.mark_storage import MarkScope
+from common.error_tracking.marks.mark_storage import MarkScope, environment_key
+from common.error_tracking.messages_of_one_failure import Clues, Report, count_once, note_names_of_hosts
 from common.errors import CostlyQueryError, TableLimitError
 from common.query.error_tracking.sentry_fields import FINGERPRINT
 from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
@@ -190,6 +194,32 @@ def affected(groups: Sequence[LineGroup], value_of: Callable[[LineGroup], str | 
     return ranked(by_value)
 
 
+def hosts_of(groups: Sequence[LineGroup]) -> list[AffectedValue]:
+    """Add up the groups by host. If an SDK and a collector name it differently, a failure counts under the latter name.
+
+    That name lasts, unlike a container's, and it has the failures whose events were sampled away.
+    """
+    hosts = affected(groups, operator.attrgetter("host"))
+    reports_by_error = defaultdict[object, list[Report]](list)
+    for group in groups:
+        if group.host:
+            lines = group.as_occurrences()
+            clues = Clues(environment=environment_key(group.environment), host=group.host)
+            reports_by_error[lines.scope, lines.key].append(Report(lines, clues))
+    reports = [report for of_error in reports_by_error.values() for report in of_error]
+    for of_error in reports_by_error.values():
+        note_names_of_hosts(of_error)
+    if not {"sdk", "collector"} <= {report.clues.host_named_by for report in reports}:
+        return hosts
+
+    failures = Counter[str]()
+    for of_error in reports_by_error.values():
+        for report, count in zip(of_error, count_once(of_error, lambda lines: not lines.is_sent), strict=True):
+            failures[report.clues.host] += count
+    counted = (replace(host, occurrences=failures[host.value]) for host in hosts)
+    return _most_frequent_first(host for host in counted if host.occurrences)
+
+
 def ranked(by_value: Mapping[str, Sequence[LineGroup]]) -> list[AffectedValue]:
     """Add up the groups of each value, and put the most frequent value first."""
     values = []
@@ -198,4 +228,8 @@ def ranked(by_value: Mapping[str, Sequence[LineGroup]]) -> list[AffectedValue]:
         occurrences = count_failures([group.as_occurrences() for group in members])
         first_ms, last_ms = time_span(members)
         values.append(AffectedValue(name, messages, occurrences, ids.text_of_ms(first_ms), ids.text_of_ms(last_ms)))
+    return _most_frequent_first(values)
+
+
+def _most_frequent_first(values: Iterable[AffectedValue]) -> list[AffectedValue]:
     return sorted(values, key=lambda entry: (-entry.occurrences, entry.value))

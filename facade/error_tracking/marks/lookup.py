@@ -99,7 +99,7 @@ class OccurrenceReader:
             return occurrences
 
         marks = self._marks_on_events
-        reads = ready_for_marks(occurrences, request, marks, step_ms=step_ms, by_sender=True)
+        reads = ready_for_marks(occurrences, request, marks, step_ms=step_ms)
         try:
             request = next(reads)
             while True:

@@ -203,8 +203,7 @@ class MarkedSearch(PatternSearch):
         if unclear and not self._has_steps:
             unclear = self._read_in_steps(unclear)
         for lines, failures in self._paced(zip(unclear, failures_by_row(unclear), strict=True)):
-            if failures:
-                trends[lines.key][lines.first_ms] += failures
+            trends[lines.key][lines.first_ms] += failures
         return trends
 
     def _read_in_steps(self, occurrences: list[Occurrences]) -> list[Occurrences]:
@@ -434,7 +433,7 @@ class MarkedSearch(PatternSearch):
 
     def _limit_term(self, lines: Occurrences) -> str:
         """Return the term for the caller, route or host to which the mark of these lines is limited, or ""."""
-        mark = self._verdicts.mark_of(lines) if lines.limit_values or lines.event else None
+        mark = self._verdicts.mark_of(lines) if lines.all_limit_values else None
         if not (mark and mark.only):
             return ""
         term = value_term(DIMENSION_OF[mark.only.by], dict(lines.all_limit_values)[mark.only.by])

@@ -25,8 +25,9 @@ from common.analysis.changes.report_schema import ChangeReport
 from common.client.log_client import LogClient, loop_time
 from common.client.replicated_objects import CompactedTopic, ObjectTable
 from common.error_tracking.known_kinds import FormRow, forms_plan
-from common.error_tracking.logged_copies import EVENTS, WINDOW_MS, follow_events
-from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.logged_copies import EVENTS, WINDOW_MS, Reads, follow_events
+from common.error_tracking.marks.error_states import LimitedMarks, Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.limited_lines import divided_by_limits
 from common.error_tracking.marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
 from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.log_message import NAME_CHARACTERS, Message
@@ -247,28 +248,30 @@ class Tables:
             entries = (entry for table in self._marks.values() for entry in table.entries.values())
             return marks_in_force(entries, topics, now_ms)
 
-    async def occurrences(
-        self, rule: Rule, search: Search, span: Span, limits: Sequence[str] = ()
-    ) -> list[Occurrences]:
+    async def occurrences(self, rule: Rule, search: Search, span: Span) -> list[Occurrences]:
         """Count the matches of a search in a rule's topics, by what marks and logged copies depend on."""
-        plan = occurrences_plan(by_sender=True, limits=limits)
+        plan = occurrences_plan(by_sender=True)
         answer = await self._ask(replace(_request(rule, span, plan), search=search))
         return list(occurrences_from_rows(plan, answer.rows()))
 
-    async def following_events(self, rule: Rule, span: Span, limits: Sequence[str] = ()) -> list[Occurrences]:
-        """Return the occurrences of a rule's matches in which copies follow their events, or [] without any event."""
+    async def following_events(self, rule: Rule, span: Span, limited: LimitedMarks) -> list[Occurrences]:
+        """Return the occurrences of a rule's matches in which copies follow their events, or [] without any event.
+
+        They are divided as the `limited` marks need it.
+        """
         events = await self.occurrences(rule, EVENTS, (span[0] - WINDOW_MS, span[1] + WINDOW_MS))
         if not events:
             return []
         errors = {(row.scope, row.key) for row in events}
-        occurrences = await self.occurrences(rule, rule.search, span, limits)
+        occurrences = await self.occurrences(rule, rule.search, span)
         reads = follow_events(
-            occurrences,
-            rule.search,
-            lambda lines: (lines.scope, lines.key) in errors,
-            other_events=events,
-            limits=limits,
+            occurrences, rule.search, lambda lines: (lines.scope, lines.key) in errors, other_events=events
         )
+        followed = await self._answer_all(rule, reads)
+        request = _request(rule, span, occurrences_plan())
+        return await self._answer_all(rule, divided_by_limits(followed, request, limited))
+
+    async def _answer_all(self, rule: Rule, reads: Reads[list[Occurrences]]) -> list[Occurrences]:
         try:
             request = next(reads)
             while True:

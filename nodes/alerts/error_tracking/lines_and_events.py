@@ -31,6 +31,8 @@ from nodes.alerts.conditions.tracing_rows_to_messages import Row
 
 EVENT_DELAY_MS = 20_000  # A new kind of line waits this long for its event, which an SDK sends at once.
 
+_NO_LIMITS = LimitedMarks(())
+
 
 class FormLines(NamedTuple):
     """Some matches of a form. `row` counts them, and `lines` tells their place, and the event that they follow."""
@@ -56,19 +58,20 @@ async def lines_for_marks(tables: Tables, rule: Rule, span: Span, marks: Sequenc
     found = await lines_of_forms(tables, rule, span)
     limited = LimitedMarks(marks)
     if any(limited.concern(item.lines) for item in found):
-        return await lines_of_forms(tables, rule, span, limited.names)
+        return await lines_of_forms(tables, rule, span, limited)
     return found
 
 
-async def lines_of_forms(tables: Tables, rule: Rule, span: Span, limits: Sequence[str] = ()) -> list[FormLines]:
-    """Count a rule's matches by form, topic, service, kind, environment and release, and by these `limits`."""
+async def lines_of_forms(tables: Tables, rule: Rule, span: Span, limited: LimitedMarks = _NO_LIMITS) -> list[FormLines]:
+    """Count a rule's matches by form, topic, service, kind, environment and release, and by what `limited` names."""
+    limits = limited.names
     form_by = dimensions_of(rule.by)
     by = (TOPIC, "@service", RECORD_KEY, ENVIRONMENT, RELEASE, *(DIMENSION_OF[name] for name in limits), *form_by)
     counts = await tables.counts(replace(rule, by=by), span)
 
     parts_by_place = defaultdict[object, list[Occurrences]](list)
     if counts:
-        for part in await tables.following_events(rule, span, limits):
+        for part in await tables.following_events(rule, span, limited):
             parts_by_place[part.scope, part.own_key, part.environment, part.release, part.limit_values].append(part)
 
     result = []
@@ -82,9 +85,12 @@ async def lines_of_forms(tables: Tables, rule: Rule, span: Span, limits: Sequenc
         alone = Occurrences(
             scope, environment, release, key, row.messages, row.last_ms, span[0], quote=quote, limit_values=values
         )
-        for part in parts_by_place.get((scope, key, environment, release, values), [alone]):
+        place = scope, key, environment, release
+        # Only the errors with a limited mark are divided by its values.
+        for part in parts_by_place.get((*place, values)) or parts_by_place.get((*place, ()), [alone]):
             # The part may also have lines of the rule's other groups.
             lines = alone._replace(first_ms=part.first_ms, last_ms=min(part.last_ms, row.last_ms), sender=part.sender)
+            lines = lines._replace(partner_values=part.partner_values)
             result.append(FormLines(form, row, lines.following(part.event) if part.event else lines))
     return result
 
@@ -157,6 +163,14 @@ async def pair_new_forms(
     for service, forms in unpaired.items():
         if await tables.has_match(rule, narrowed_search(EVENTS, in_services([service])), history):
             pairing.waiting.update(forms)
+
+    # A limited mark may name a value that only the other message has, such as the collector's name for the host.
+    limited = LimitedMarks(mark for mark in await tables.marks(rule.topics, span[1]) if mark.is_ignoring)
+    pairing.waiting.update(
+        form
+        for form, parts in lines_by_form.items()
+        if form in young and any(map(limited.concern, parts)) and ("host" in limited.names or not parts[0].is_event)
+    )
     return pairing
 
 

@@ -22,8 +22,8 @@ IPV6 = "ipv6"  # the loopback address ::1
 SHIPPERS = ROOT / "build" / "shippers"  # filled by .ci/shippers
 # The modules of the extra `test` in pyproject.toml, which `make test` does not install.
 PACKAGES = {
-    *("atheris", "axe_playwright_python", "django", "elasticsearch", "gunicorn", "hatchling", "logging_loki"),
-    *("mcp_grafana", "playwright", "schemathesis", "sentry_sdk", "uv", "uvicorn"),
+    *("atheris", "axe_playwright_python", "django", "elasticsearch", "flask", "gunicorn", "hatchling"),
+    *("logging_loki", "mcp_grafana", "playwright", "schemathesis", "sentry_sdk", "uv", "uvicorn"),
 }
 FIXTURE_NEEDS = {"runtime": (JAVA,), "wheel": ("hatchling", "uv")}
 # Requirements that are tried, because a container may have the program and not the right to use it.

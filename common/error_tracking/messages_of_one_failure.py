@@ -1,0 +1,234 @@
+"""Pairs the messages of one error one to one, so that a limited mark covers a whole failure, and no other.
+
+`logged_copies.py` lets any number of lines follow one event, which is right for what they all share, such as the
+environment. A route or a host differs from one failure to the next, and an SDK samples or loses events, so nearness
+in time proves nothing about them. Two things are decided here.
+
+**Which messages report the same failure.** Two may if they are within WINDOW_MS, and if their `Clues` do not contradict
+each other. A failure has at most one message from each sender. Which of several alike messages get paired is a guess,
+but the number of pairs is not, so the failures under a mark and outside it add up.
+
+**Which messages a mark covers through a partner.** A message takes its partner's route or host only if it certainly has
+a partner, and if marks cover all that it could have. So with nine lines and three events, none of the lines is hidden,
+unless a clue tells them apart. They still count as only six further failures.
+"""
+
+import itertools
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from common.error_tracking.logged_copies import WINDOW_MS, runs_of
+from common.error_tracking.marks.error_states import Occurrences, Sender
+
+# If two senders have this many trace ids each and share none, they get them from different tracers.
+FOREIGN_TRACES = 5
+
+
+class Clues(NamedTuple):
+    """What tells two failures of one error apart. An empty value is unknown, and contradicts nothing.
+
+    Attributes:
+        paths: the routes and URL paths by which the request may be known. One in common is enough.
+        host: an SDK in a container has another name for it than the collector; see `note_names_of_hosts`.
+        host_named_by: "sdk" or "collector" if only that side uses the name.
+    """
+
+    environment: str = ""
+    caller: str = ""
+    remote_host: str = ""
+    paths: frozenset[str] = frozenset()
+    host: str = ""
+    host_named_by: str = ""
+    has_trace: bool = False
+
+
+@dataclass(eq=False, slots=True)
+class Report:
+    """A row of one error's messages that have the same clues, and the same trace id if they have one."""
+
+    lines: Occurrences
+    clues: Clues
+    trace: str = ""
+
+    @property
+    def first_ms(self) -> int:
+        return self.lines.first_ms
+
+    @property
+    def last_ms(self) -> int:
+        return self.lines.last_ms
+
+
+def count_once(reports: Sequence[Report], is_preferred: Callable[[Occurrences], object]) -> list[int]:
+    """Return the number of failures in each row.
+
+    A failure counts at its best message for which `is_preferred` is true, or else at its best message.
+    """
+    failures = {report: report.lines.messages for report in reports}
+    preferred = {report for report in reports if is_preferred(report.lines)}
+    for burst in _bursts(reports):
+        for copy, original, count in burst.pairs:
+            moved = min(count, failures[original]) if copy in preferred and original not in preferred else 0
+            failures[copy] -= count - moved
+            failures[original] -= moved
+    return list(failures.values())
+
+
+def share_limit_values(reports: Sequence[Report], is_covered: Callable[[Occurrences], object]) -> None:
+    """Give `partner_values` to the rows that certainly report the same failures as rows which a limited mark covers."""
+    bursts = [burst for burst in _bursts(reports) if burst.pairs]
+    # The originals come first, so that the SDK's log gets the collector's name for its host by way of the event.
+    for burst in bursts:
+        partners = {original: copy for copy, original, _ in burst.pairs}
+        links = [(original, copy) for copy, original in burst.links]
+        _take_values(partners, links, burst.spare_originals, burst.copies, is_covered)
+    for burst in bursts:
+        partners = {copy: original for copy, original, _ in burst.pairs}
+        _take_values(partners, burst.links, burst.spare_copies, burst.originals, is_covered)
+
+
+def note_names_of_hosts(reports: Sequence[Report]) -> None:
+    """Prepare the rows of one error for pairing. A host that only SDKs name may be any that only lines name."""
+    sent = {report.clues.host for report in reports if report.lines.is_sent}
+    logged = {report.clues.host for report in reports if not report.lines.is_sent}
+    shared = sent & logged
+    for report in reports:
+        if report.lines.sender is Sender.ACCESS_LINE:  # A proxy on another host may have written it.
+            report.clues = report.clues._replace(host="")
+        elif report.clues.host and report.clues.host not in shared:
+            report.clues = report.clues._replace(host_named_by="sdk" if report.lines.is_sent else "collector")
+
+
+def _contradict(first: Clues, second: Clues) -> bool:
+    """Compare all but the trace ids."""
+    may_be_one_host = _differ(first.host_named_by, second.host_named_by)
+    return (
+        _differ(first.environment, second.environment)
+        or _differ(first.caller, second.caller)
+        or _differ(first.remote_host, second.remote_host)
+        or (_differ(first.host, second.host) and not may_be_one_host)
+        or bool(first.paths and second.paths and first.paths.isdisjoint(second.paths))
+    )
+
+
+def _differ(first: str, second: str) -> bool:
+    return bool(first and second) and first != second
+
+
+_Classes = dict[Clues, list[Report]]  # the rows that have the same clues
+
+
+class _Burst(NamedTuple):
+    """The pairing of one sender's messages with the failures that better senders have reported around that time.
+
+    Attributes:
+        pairs: rows of a copy and an original, with the number of their messages that are paired.
+        links: the clues of copies and of originals that may belong together.
+        spare_copies, spare_originals: the clues of the messages that may lack a partner.
+    """
+
+    copies: _Classes
+    originals: _Classes
+    pairs: list[tuple[Report, Report, int]]
+    links: list[tuple[Clues, Clues]]
+    spare_copies: set[Clues]
+    spare_originals: set[Clues]
+
+
+def _bursts(reports: Sequence[Report]) -> Iterator[_Burst]:
+    """Pair the messages of each sender with the failures that the better senders have reported."""
+    failures: dict[Report, int] = {}
+    for sender in Sender:
+        own = {report: report.lines.messages for report in reports if report.lines.sender is sender}
+        if own and failures:
+            unpaired = failures | own
+            own_traces = {report.trace for report in own} - {""}
+            other_traces = {report.trace for report in failures} - {""}
+            shared = own_traces & other_traces
+            are_foreign = not shared and min(len(own_traces), len(other_traces)) >= FOREIGN_TRACES
+
+            by_trace = defaultdict[str, list[Report]](list)
+            for report in unpaired:
+                by_trace[report.trace if report.trace in shared else ""].append(report)
+            for trace, rows in by_trace.items():
+                for run in runs_of(rows, WINDOW_MS):
+                    yield _paired(run, sender, unpaired, traces_differ=not trace, are_foreign=are_foreign)
+            own = {report: unpaired[report] for report in own if unpaired[report]}
+        failures |= own
+
+
+def _paired(
+    run: Iterable[Report], sender: Sender, unpaired: dict[Report, int], *, traces_differ: bool, are_foreign: bool
+) -> _Burst:
+    """Pair as many messages as possible, and take them from `unpaired`."""
+    burst = _Burst({}, {}, [], [], set(), set())
+    for report in run:
+        classes = burst.copies if report.lines.sender is sender else burst.originals
+        classes.setdefault(report.clues, []).append(report)
+
+    # Paths can be as many as the messages, so an index spares comparing each with each.
+    by_path = defaultdict[str, list[Clues]](list)
+    for clues in burst.originals:
+        for path in clues.paths or [""]:
+            by_path[path].append(clues)
+
+    copies_by_partners = defaultdict[tuple[Clues, ...], list[Report]](list)
+    for clues, copies in burst.copies.items():
+        on_path = itertools.chain.from_iterable(by_path.get(path, ()) for path in ("", *sorted(clues.paths)))
+        fitting = []
+        for other in dict.fromkeys(on_path) if clues.paths else burst.originals:
+            is_other_trace = traces_differ and clues.has_trace and other.has_trace
+            if _contradict(clues, other) or (is_other_trace and not are_foreign):
+                continue
+            if is_other_trace:  # They are counted once, but neither is sure of the other.
+                burst.spare_copies.add(clues)
+                burst.spare_originals.add(other)
+            fitting.append(other)
+        burst.links.extend((clues, other) for other in fitting)
+        copies_by_partners[tuple(fitting)] += copies
+
+    # The copies with the fewest possible partners choose first.
+    for partners in sorted(copies_by_partners, key=len):
+        originals = (report for clues in partners for report in burst.originals[clues])
+        burst.pairs.extend(_in_order(copies_by_partners[partners], originals, unpaired))
+
+    for classes, spare in ((burst.copies, burst.spare_copies), (burst.originals, burst.spare_originals)):
+        spare.update(clues for clues, rows in classes.items() if any(map(unpaired.get, rows)))
+    return burst
+
+
+def _in_order(
+    copies: Iterable[Report], originals: Iterable[Report], unpaired: dict[Report, int]
+) -> Iterator[tuple[Report, Report, int]]:
+    """Pair each copy with the earliest original within WINDOW_MS, which gives the most pairs."""
+    waiting = deque(sorted(originals, key=lambda report: report.first_ms))
+    for copy in sorted(copies, key=lambda report: report.first_ms):
+        while unpaired[copy] and waiting and waiting[0].first_ms <= copy.last_ms + WINDOW_MS:
+            original = waiting[0]
+            if not unpaired[original] or original.last_ms < copy.first_ms - WINDOW_MS:
+                waiting.popleft()
+                continue
+            count = min(unpaired[copy], unpaired[original])
+            unpaired[copy] -= count
+            unpaired[original] -= count
+            yield copy, original, count
+
+
+def _take_values(
+    partners: dict[Report, Report],
+    links: Sequence[tuple[Clues, Clues]],
+    spare: set[Clues],
+    other_side: _Classes,
+    is_covered: Callable[[Occurrences], object],
+) -> None:
+    """Let one side of a burst take the values of its `partners`. Each link begins with the clues of that side."""
+    # A partner that a spare message could have had as well proves nothing.
+    doubtful = {other for clues, other in links if clues in spare}
+    doubtful.update(clues for clues, rows in other_side.items() if not all(is_covered(row.lines) for row in rows))
+    unsure = {clues for clues, other in links if other in doubtful}
+    for report, partner in partners.items():
+        if report.clues not in unsure and not is_covered(report.lines):
+            event = partner.lines if partner.lines.is_sent and not report.lines.is_sent else report.lines.event
+            report.lines = report.lines._replace(event=event, partner_values=partner.lines.all_limit_values)

@@ -1,0 +1,126 @@
+"""A limited mark covers a crash with its logged copy, and no other crash. Open and hidden add up."""
+
+import random
+
+import pytest
+
+from common.query.error_tracking import sentry_fields as names
+from tests.support.facades.logged_copies import HOUR_S, TRACE, Shop
+
+CHECKOUT = {"route": "/checkout"}
+
+
+@pytest.fixture
+def shop(system, http):
+    return Shop(system, http)
+
+
+def crash(shop, at_s, path, *, sent=True, logged=True, node="node-7", clue="", access_line=False):
+    """Store the messages of one crash. `clue` is what its line shares with its event."""
+    caller = path.split("/")[1] if clue == "caller" else "handle"
+    stack = f"{TRACE}\n    at {caller} (/app/views.js:9:1)"
+    trace_id = f"{round(-1_000 * at_s):032x}"
+    if sent:
+        event = {
+            names.PLATFORM: "node",
+            names.FRAME: "cart.js:total",
+            names.STACKTRACE: stack,
+            names.TRACE_ID: trace_id,
+        }
+        request = {names.REQUEST_METHOD: "GET", names.REQUEST_URL: f"https://shop.example{path}"}
+        route = "/cart/<article>" if path.startswith("/cart/") else path
+        shop.send(at_s, **event, **request, **{names.TRANSACTION: route, names.HOST: f"container-on-{node}"})
+    if logged:
+        fields = {"trace": {"trace_id": trace_id}, "other tracer": {"trace_id": f"f{trace_id[1:]}"}}.get(clue, {})
+        heading = f"Exception on {path} [GET]\n" if clue == "heading" else ""
+        shop.log(at_s + 0.25, heading + stack, host=node, truth=path, **fields)
+    if access_line:
+        shop.log(at_s + 0.3, f'"GET {path} HTTP/1.1" 500', level="info", method="GET", path=path, status=500)
+
+
+def open_and_hidden(shop, member="occurrences", **params):
+    return [sum(row[member] for row in shop.rows(marks, **params)) for marks in ("open", "hidden")]
+
+
+@pytest.mark.parametrize(
+    ("clue", "hidden_messages"), [("", 7), ("other tracer", 7), ("trace", 14), ("caller", 14), ("heading", 14)]
+)
+def test_a_line_is_hidden_only_if_it_is_certainly_of_the_ignored_route(shop, clue, hidden_messages):
+    for number in range(13):
+        crash(shop, -100 + number / 10, "/checkout" if number % 3 == 1 else "/cart/tea", clue=clue)
+    shop.mark("ignored", only=CHECKOUT)
+    assert open_and_hidden(shop) == [9, 4]
+
+    for number in range(9):
+        crash(shop, -50 + number / 10, "/cart/tea" if number % 3 else "/checkout", sent=not number % 3, clue=clue)
+    assert open_and_hidden(shop) == [15, 7]
+    assert open_and_hidden(shop, "messages") == [38 - hidden_messages, hidden_messages]
+    assert open_and_hidden(shop, q="truth=/cart/tea") == [15, 0]
+
+
+@pytest.mark.parametrize("clue", ["trace", "caller", "heading"])
+def test_a_line_never_follows_an_event_that_it_contradicts(shop, clue):
+    crash(shop, -60, "/checkout", logged=False, clue=clue)
+    crash(shop, -60.1, "/cart/tea", sent=False, clue=clue)
+    shop.mark("ignored", only=CHECKOUT)
+
+    assert open_and_hidden(shop) == open_and_hidden(shop, "messages") == [1, 1]
+
+
+def test_uncertain_lines_are_hidden_once_every_route_is(shop):
+    for number in range(4):
+        crash(shop, -60 + number, "/checkout" if number % 2 else "/cart/tea", access_line=True)
+    shop.mark("ignored", only=CHECKOUT)
+    assert open_and_hidden(shop) == [2, 2]
+
+    shop.mark("resolved", only={"route": "/cart/*"})
+    assert open_and_hidden(shop, "messages") == [0, 12]
+
+
+@pytest.mark.parametrize("name", ["node-7", "container-on-node-7"])
+def test_a_host_may_have_two_names(shop, http, name):
+    for number in range(5):
+        crash(shop, -60 + number, "/checkout")
+    (row,) = shop.rows()
+    page = http.simulate_get("/v1/error", params={"kind": row["kind"]}).json
+    assert [(host["value"], host["occurrences"]) for host in page["hosts"]] == [("node-7", 5)]
+
+    shop.mark("ignored", only={"host": name})
+    assert open_and_hidden(shop) == [0, 5]
+    assert shop.state() == "ignored"
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_open_and_hidden_add_up_and_nothing_outside_the_limit_is_hidden(shop, seed):
+    choices = random.Random(seed)
+    clue = ("", "trace", "caller", "heading")[seed % 4]
+    limit = (CHECKOUT, {"host": "node-7"}, {"host": "container-on-node-7"})[seed % 3]
+    at_s = -HOUR_S
+    inside = 0
+    for _ in range(20):
+        at_s += choices.choice([0.1, 0.1, 5, 100, 170])
+        path, node = choices.choice(["/checkout", "/cart/tea"]), choices.choice(["node-7", "node-8"])
+        crash(shop, at_s, path, sent=choices.random() < 0.7, node=node, clue=clue)
+        inside += path == "/checkout" if limit is CHECKOUT else node == "node-7"
+    shop.mark("ignored", only=limit)
+
+    still_open, hidden = open_and_hidden(shop)
+    assert still_open + hidden == 20
+    assert 0 < hidden <= inside
+    assert not shop.rows("hidden", q="truth=/cart/tea" if limit is CHECKOUT else "host=node-8")
+
+
+@pytest.mark.parametrize(("sent_share", "other_failures"), [(1, 0), (3, 0), (1, 9), (3, 9)])
+def test_changes_list_failed_requests_only_if_no_crash_explains_them(shop, http, sent_share, other_failures):
+    for hour in range(-30, 0):
+        shop.log(hour * HOUR_S, "all is well", level="info")
+    for number in range(20):
+        path = ("/checkout", "/pay", "/login", "/search", "/help")[number % 5]
+        crash(shop, -600 + number, path, sent=not number % sent_share, access_line=True)
+    for number in range(other_failures):
+        shop.log(-600 + number, '"GET /up HTTP/1.1" 500', level="info", method="GET", path="/up", status=500)
+
+    changes = http.simulate_get("/v1/changes").json["changes"]
+    titles = [finding["title"] for change in changes for finding in (change, *change["also"])]
+    assert any("TypeError" in title for title in titles)
+    assert any("500" in title for title in titles) == bool(other_failures)
