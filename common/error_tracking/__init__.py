@@ -4,7 +4,7 @@ The kind of a single record is a value of the query language, `@record(kind)`, a
 `common.query.error_tracking`.
 
 - `error_line_definition` says which lines are errors, and `logged_copies` pairs an SDK's event with its logged copy.
-- `messages_of_one_failure` pairs them one to one, for the marks that are limited to a route or a host.
+- `messages_of_one_failure` pairs them one to one by their `failure_clues`, for the marks that have a limit.
 - `merging_similar_kinds` and `merging_url_paths` make the rows of a list of kinds.
 - `marks` holds people's decisions to ignore or resolve a kind.
 - `known_kinds` and `new_http_request_kinds` tell alert rules which kinds are new.

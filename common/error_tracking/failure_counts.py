@@ -23,6 +23,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from common import ids
+from common.error_tracking.failure_clues import Report, are_from_different_tracers, contradict, differ, make_comparable
 from common.error_tracking.logged_copies import WINDOW_MS, distance_ms
 from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences, Sender
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
@@ -121,25 +122,36 @@ def failure_trend(rows: Iterable[Occurrences], step_ms: int) -> Counter[int]:
     return trend
 
 
-def originals_of_copies(messages: Iterable[Message]) -> dict[str, str]:
-    """Pair single messages of one error, the nearest first. Map each copy's id to the id of its original."""
-    by_sender = defaultdict[Sender, list[Occurrences]](list)
-    for message in messages:
-        lines = _row_of(message)
-        by_sender[lines.sender].append(lines)
+def originals_of_copies(messages: Iterable[Message], *, are_all_copies: bool) -> dict[str, str]:
+    """Pair single messages of one error, the nearest first. Map each copy's id to the id of its original.
+
+    If the counts show that one sender has every failure, the others `are_all_copies`, whatever their trace ids.
+    """
+    reports = [Report.of_message(_row_of(message), message) for message in messages]
+    make_comparable(reports)
+    by_sender = defaultdict[Sender, list[Report]](list)
+    for report in reports:
+        by_sender[report.lines.sender].append(report)
+
+    def remoteness(pair: tuple[Report, Report]) -> tuple[bool, int]:
+        copy, original = pair
+        return not copy.trace or copy.trace != original.trace, distance_ms(copy.lines, original.lines)
 
     originals: dict[str, str] = {}
     failures = by_sender[Sender.EVENT]
     for sender in (Sender.SDK_LOG, Sender.LINE):
         copies = by_sender[sender]
+        traces = [{report.trace for report in side} - {""} for side in (copies, failures)]
+        heeds_traces = not (are_all_copies or are_from_different_tracers(*traces))
         paired = set()
-        for copy, original in sorted(itertools.product(copies, failures), key=lambda pair: distance_ms(*pair)):
-            if distance_ms(copy, original) > WINDOW_MS:
-                break
-            if not (copy.last_id in originals or original.last_id in paired or _differ_in_environment(copy, original)):
-                originals[copy.last_id] = original.last_id
-                paired.add(original.last_id)
-        failures += [copy for copy in copies if copy.last_id not in originals]
+        for copy, original in sorted(itertools.product(copies, failures), key=remoteness):
+            if copy.lines.last_id in originals or original in paired:
+                continue
+            are_apart = contradict(copy.clues, original.clues) or (heeds_traces and differ(copy.trace, original.trace))
+            if not are_apart and distance_ms(copy.lines, original.lines) <= WINDOW_MS:
+                originals[copy.lines.last_id] = original.lines.last_id
+                paired.add(original)
+        failures += [copy for copy in copies if copy.lines.last_id not in originals]
     return originals
 
 

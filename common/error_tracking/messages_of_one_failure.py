@@ -2,7 +2,7 @@
 
 `logged_copies.py` lets any number of lines follow one event, which is right for what they all share, such as the
 environment. A route or a host differs from one failure to the next, and an SDK samples or loses events, so nearness
-in time proves nothing about them. Two things are decided here.
+in time proves nothing about them. Two things are decided here, for rows that `make_comparable` has seen.
 
 **Which messages report the same failure.** Two may if they are within WINDOW_MS, and if their `Clues` do not contradict
 each other. A failure has at most one message from each sender. Which of several alike messages get paired is a guess,
@@ -16,49 +16,11 @@ unless a clue tells them apart. They still count as only six further failures.
 import itertools
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
+from common.error_tracking.failure_clues import Clues, Report, are_from_different_tracers, contradict
 from common.error_tracking.logged_copies import WINDOW_MS, runs_of
 from common.error_tracking.marks.error_states import Occurrences, Sender
-
-# If two senders have this many trace ids each and share none, they get them from different tracers.
-FOREIGN_TRACES = 5
-
-
-class Clues(NamedTuple):
-    """What tells two failures of one error apart. An empty value is unknown, and contradicts nothing.
-
-    Attributes:
-        paths: the routes and URL paths by which the request may be known. One in common is enough.
-        host: an SDK in a container has another name for it than the collector; see `note_names_of_hosts`.
-        host_named_by: "sdk" or "collector" if only that side uses the name.
-    """
-
-    environment: str = ""
-    caller: str = ""
-    remote_host: str = ""
-    paths: frozenset[str] = frozenset()
-    host: str = ""
-    host_named_by: str = ""
-    has_trace: bool = False
-
-
-@dataclass(eq=False, slots=True)
-class Report:
-    """A row of one error's messages that have the same clues, and the same trace id if they have one."""
-
-    lines: Occurrences
-    clues: Clues
-    trace: str = ""
-
-    @property
-    def first_ms(self) -> int:
-        return self.lines.first_ms
-
-    @property
-    def last_ms(self) -> int:
-        return self.lines.last_ms
 
 
 def count_once(reports: Sequence[Report], is_preferred: Callable[[Occurrences], object]) -> list[int]:
@@ -87,34 +49,6 @@ def share_limit_values(reports: Sequence[Report], is_covered: Callable[[Occurren
     for burst in bursts:
         partners = {copy: original for copy, original, _ in burst.pairs}
         _take_values(partners, burst.links, burst.spare_copies, burst.originals, is_covered)
-
-
-def note_names_of_hosts(reports: Sequence[Report]) -> None:
-    """Prepare the rows of one error for pairing. A host that only SDKs name may be any that only lines name."""
-    sent = {report.clues.host for report in reports if report.lines.is_sent}
-    logged = {report.clues.host for report in reports if not report.lines.is_sent}
-    shared = sent & logged
-    for report in reports:
-        if report.lines.sender is Sender.ACCESS_LINE:  # A proxy on another host may have written it.
-            report.clues = report.clues._replace(host="")
-        elif report.clues.host and report.clues.host not in shared:
-            report.clues = report.clues._replace(host_named_by="sdk" if report.lines.is_sent else "collector")
-
-
-def _contradict(first: Clues, second: Clues) -> bool:
-    """Compare all but the trace ids."""
-    may_be_one_host = _differ(first.host_named_by, second.host_named_by)
-    return (
-        _differ(first.environment, second.environment)
-        or _differ(first.caller, second.caller)
-        or _differ(first.remote_host, second.remote_host)
-        or (_differ(first.host, second.host) and not may_be_one_host)
-        or bool(first.paths and second.paths and first.paths.isdisjoint(second.paths))
-    )
-
-
-def _differ(first: str, second: str) -> bool:
-    return bool(first and second) and first != second
 
 
 _Classes = dict[Clues, list[Report]]  # the rows that have the same clues
@@ -147,7 +81,7 @@ def _bursts(reports: Sequence[Report]) -> Iterator[_Burst]:
             own_traces = {report.trace for report in own} - {""}
             other_traces = {report.trace for report in failures} - {""}
             shared = own_traces & other_traces
-            are_foreign = not shared and min(len(own_traces), len(other_traces)) >= FOREIGN_TRACES
+            are_foreign = are_from_different_tracers(own_traces, other_traces)
 
             by_trace = defaultdict[str, list[Report]](list)
             for report in unpaired:
@@ -180,7 +114,7 @@ def _paired(
         fitting = []
         for other in dict.fromkeys(on_path) if clues.paths else burst.originals:
             is_other_trace = traces_differ and clues.has_trace and other.has_trace
-            if _contradict(clues, other) or (is_other_trace and not are_foreign):
+            if contradict(clues, other) or (is_other_trace and not are_foreign):
                 continue
             if is_other_trace:  # They are counted once, but neither is sure of the other.
                 burst.spare_copies.add(clues)

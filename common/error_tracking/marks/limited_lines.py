@@ -11,11 +11,12 @@ out a line would free its event for another line.
 import functools
 import itertools
 from collections import Counter, defaultdict, deque
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from urllib.parse import unquote
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from common.error_tracking import failure_clues
+from common.error_tracking.failure_clues import Report
 from common.error_tracking.logged_copies import (
     NAMED_KINDS,
     WINDOW_MS,
@@ -34,38 +35,17 @@ from common.error_tracking.marks.error_states import (
     occurrences_from_rows,
     occurrences_plan,
 )
-from common.error_tracking.marks.mark_storage import MarkScope, environment_key
+from common.error_tracking.marks.mark_storage import MarkScope
 from common.error_tracking.marks.search_conditions import narrowed_search
-from common.error_tracking.messages_of_one_failure import (
-    Clues,
-    Report,
-    count_once,
-    note_names_of_hosts,
-    share_limit_values,
-)
+from common.error_tracking.messages_of_one_failure import count_once, share_limit_values
 from common.protocol.search import NO_SEARCH
-from common.query.conditions.condition_tree import Builtin
-from common.query.error_tracking import http_requests, sentry_fields
-from common.query.grouping.group_by_dimensions import CALLER, ROUTE, TRACE
+from common.query.grouping.group_by_dimensions import TRACE
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.pipelines.expressions import Dimension, Value
 from common.query.protocol.tables import Tabulate, encoded_plan
-from common.query.stages.extract import Extract
 
 # Up to so many messages are read by trace id and in short steps, which may take a row for each.
 MOST_SINGLE_MESSAGES = 20_000
-
-# Flask and Django log a crash below a heading that names the path of its request.
-_HEADING = Extract(
-    Builtin.TEXT, r"^[^\n]*(?:Exception on|Internal Server Error:) (?P<path>/\S*)", ("threefold.heading",)
-)
-_CLUES = {
-    "clue_caller": CALLER,
-    "clue_host": "@host",
-    "clue_route": ROUTE,
-    "clue_heading": f"@shape({_HEADING.names[0]})",
-    "clue_url": f"@shape({sentry_fields.REQUEST_URL})",
-}
 
 _Error = tuple[MarkScope, str]  # a scope and a key
 
@@ -106,7 +86,7 @@ def divided_by_limits(
         answer = yield replace(_narrowed(request, alone), plan=encoded_plan(plan))
         kinds = _own_kinds(alone)
         rows = [lines for lines in occurrences_from_rows(plan, answer.rows()) if (lines.scope, lines.key) in kinds]
-        divided += (report.lines for report in _following_as(followed, [Report(lines, Clues()) for lines in rows]))
+        divided += (report.lines for report in _following_as(followed, list(map(Report.of, rows))))
 
     if to_pair:
         nearby_count = sum(lines.messages for lines in nearby if (lines.scope, lines.key) in paired_kinds)
@@ -148,36 +128,19 @@ def _read_reports(
     rows: Sequence[Occurrences], limits: Sequence[str], step_ms: int, request: Tabulate, *, by_trace: bool
 ) -> Reads[list[Report]]:
     """Read the messages that have the own kinds of `rows`, by their clues."""
-    sources = _CLUES | {"clue_trace": TRACE} if by_trace else _CLUES
-    also_by = [Dimension(name, Value(source)) for name, source in sources.items()]
+    sources = [source for source in failure_clues.SOURCES if by_trace or source != TRACE]
+    also_by = [Dimension(f"clue_{number}", Value(source)) for number, source in enumerate(sources)]
     plan = occurrences_plan(step_ms, by_sender=True, limits=limits, also_by=also_by)
-    answer = yield replace(_narrowed(request, rows), plan=encoded_plan(replace(plan, stages=(_HEADING, *plan.stages))))
+    with_heading = replace(plan, stages=(failure_clues.HEADING, *plan.stages))
+    answer = yield replace(_narrowed(request, rows), plan=encoded_plan(with_heading))
     table = list(answer.rows())
     start = list(plan.stages[0].writes()).index(also_by[0].name)
     kinds = _own_kinds(rows)
-    paths_of = functools.cache(_paths_of)
-    reports = []
-    for cells, lines in zip(table, occurrences_from_rows(plan, table), strict=True):
-        if (lines.scope, lines.key) not in kinds:
-            continue
-        caller, host, route, heading, url = cells[start : start + len(_CLUES)]
-        trace = cells[start + len(_CLUES)] if by_trace else None
-        clues = Clues(
-            environment=environment_key(lines.environment),
-            caller=caller or "",
-            remote_host=dict(lines.limit_values).get("remote_host", ""),
-            paths=paths_of(route, heading, url),
-            host=host or "",
-            has_trace=bool(trace),
-        )
-        reports.append(Report(lines, clues, trace or ""))
-    return reports
-
-
-def _paths_of(route: str | None, heading: str | None, url: str | None) -> frozenset[str]:
-    """Return the paths by which a message knows its request. A route that is only a name is none of them."""
-    url_path = unquote(http_requests.PATH.part_of(url) or "").partition(" ")[0] if url else ""
-    return frozenset(path for path in (route, heading, url_path) if path and path.startswith("/"))
+    return [
+        Report.of(lines, *cells[start : start + len(sources)])
+        for cells, lines in zip(table, occurrences_from_rows(plan, table), strict=True)
+        if (lines.scope, lines.key) in kinds
+    ]
 
 
 def _without(reports: Iterable[Report], matches: Iterable[Report], step_ms: int) -> list[Report]:
@@ -241,9 +204,9 @@ def _paired(matches: Sequence[Report], others: Sequence[Report], marks: LimitedM
             result += (report.lines for report in reports)
             continue
         with_others = [*reports, *others_by_error.get(error, ())]
-        note_names_of_hosts(with_others)
         for burst in runs_of(with_others, WINDOW_MS):
-            _find_routes_of_paths(burst)
+            failure_clues.add_routes_of_paths(burst)
+        failure_clues.make_comparable(with_others)
         share_limit_values(with_others, marks.cover)
         failures = count_once(reports, marks.cover)
         result += (report.lines._replace(failures=count) for report, count in zip(reports, failures, strict=True))
@@ -255,40 +218,3 @@ def _by_error(reports: Iterable[Report]) -> Mapping[_Error, list[Report]]:
     for report in reports:
         by_error[report.lines.scope, report.lines.key].append(report)
     return by_error
-
-
-def _find_routes_of_paths(burst: Collection[Report]) -> None:
-    """Relate the paths that lines name, such as `/cart/tea`, to the routes of events, such as `/cart/*`.
-
-    One path has one route. So a line has the route of the events with its path, even if its own event was lost.
-    """
-    routes_by_path = defaultdict[str, set[str]](set)
-    for report in burst:
-        if report.lines.is_sent:
-            for path in report.clues.paths:
-                routes_by_path[path].add(dict(report.lines.limit_values).get("route", ""))
-    by_last_segment = defaultdict[str, list[str]](list)
-    for path in routes_by_path:
-        by_last_segment[path.rpartition("/")[2]].append(path)
-
-    @functools.cache
-    def similar_to(path: str) -> frozenset[str]:
-        candidates = (*by_last_segment[path.rpartition("/")[2]], *by_last_segment["*"])
-        return frozenset(other for other in candidates if _may_be_same(path, other))
-
-    for report in burst:
-        if report.lines.is_sent or not report.clues.paths:
-            continue
-        routes = set[str]().union(*(routes_by_path.get(path, ()) for path in report.clues.paths))
-        if not routes:  # An event may spell the path in another way, which must not count as a contradiction.
-            report.clues = report.clues._replace(paths=report.clues.paths.union(*map(similar_to, report.clues.paths)))
-        # A route that is only a name may depend on the method too.
-        elif len(routes) == 1 and (route := routes.pop()).startswith("/"):
-            report.lines = report.lines._replace(partner_values=(("route", route),))
-
-
-def _may_be_same(path: str, events_path: str) -> bool:
-    """True if an event's path ends with a line's, which lacks the prefix under which its application is mounted."""
-    segments, events_segments = path.split("/")[1:], events_path.split("/")[1:]
-    pairs = zip(reversed(segments), reversed(events_segments), strict=False)
-    return len(segments) <= len(events_segments) and all(other in (segment, "*") for segment, other in pairs)

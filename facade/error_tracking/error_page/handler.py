@@ -13,12 +13,11 @@ from msgspec.structs import replace
 
 from common import ids
 from common.error_tracking.error_notes import NoteIndex
-from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, state_and_marks
+from common.error_tracking.marks.error_states import Occurrences, state_and_marks
 from common.error_tracking.marks.message_kind_hashes import fits_itself
 from common.errors import MissingError
 from common.protocol.log_message import Message, fields_of
 from common.query.error_tracking import classify_record, kind_details
-from common.query.grouping.time_buckets import trend_step_ms
 from facade.api import json_body
 from facade.error_tracking.error_page import error_query, impact_counts
 from facade.error_tracking.error_page.error_query import ErrorSelection
@@ -48,15 +47,6 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         notes.append(f"The message {opened.id} does not belong to this error.")
         opened = None
 
-    # Marks are people's decisions to ignore or resolve an error. They determine its state.
-    all_marks = read_marks(reader.client, request.context.timing)
-    occurrences: Sequence[Occurrences] = [group.as_occurrences() for group in groups]
-    narrow_marks = MarksOnEvents(all_marks)
-    if any(narrow_marks.matter_for(lines) or narrow_marks.limited.concern(lines) for lines in occurrences):
-        span = impact_counts.time_span(groups)
-        occurrences = reader.occurrences(query, *span, trend_step_ms(*span), all_marks)
-    state, marks = state_and_marks(all_marks, occurrences)
-
     # Count where the error occurs, and for how many users.
     releases = impact_counts.affected(groups, operator.attrgetter("release"))
     releases.sort(key=operator.attrgetter("first"), reverse=True)
@@ -76,9 +66,11 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     last_seen = None
     occurrence = None
     related = None
+    occurrences: Sequence[Occurrences] = ()
+    all_marks = read_marks(reader.client, request.context.timing)
     if groups:
         first_ms, last_ms = impact_counts.time_span(groups)
-        trend, senders = impact_counts.read_trend(reader, selection, query, groups)
+        trend, senders, occurrences = impact_counts.read_trend(reader, selection, query, groups, all_marks)
         first_seen = ids.text_of_ms(first_ms)
         last_seen = ids.text_of_ms(last_ms)
         if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), opened, senders):
@@ -89,6 +81,8 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
                 notes.append("The newest occurrence is shown instead.")
             notes += minification_notes(fields_of(message.fields))
 
+    # Marks are people's decisions to ignore or resolve an error. They determine its state.
+    state, marks = state_and_marks(all_marks, occurrences)
     note_index = NoteIndex(read_notes(reader.client, request.context.timing))
     error_notes = note_index.find(kind, ((group.scope, group.key) for group in groups))
 

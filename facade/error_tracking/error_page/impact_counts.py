@@ -11,11 +11,12 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from common import ids
+from common.error_tracking.failure_clues import Report, make_comparable
 from common.error_tracking.failure_counts import count_failures, failure_trend, failures_by_row
 from common.error_tracking.logged_copies import WINDOW_MS
-from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences, Sender, listed_keys
-from common.error_tracking.marks.mark_storage import MarkScope, environment_key
-from common.error_tracking.messages_of_one_failure import Clues, Report, count_once, note_names_of_hosts
+from common.error_tracking.marks.error_states import SENDER_FIELDS, MarksOnEvents, Occurrences, Sender, listed_keys
+from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
+from common.error_tracking.messages_of_one_failure import count_once
 from common.errors import CostlyQueryError, TableLimitError
 from common.query.error_tracking.sentry_fields import FINGERPRINT
 from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
@@ -107,20 +108,22 @@ def time_span(groups: Sequence[LineGroup]) -> tuple[int, int]:
 
 
 def read_trend(
-    reader: PageReader, selection: ErrorSelection, query: str, groups: Sequence[LineGroup]
-) -> tuple[ErrorTrend, set[Sender]]:
-    """Count the lines and the failures in each step of time, and return the senders that are not just copies.
+    reader: PageReader, selection: ErrorSelection, query: str, groups: Sequence[LineGroup], marks: Sequence[StoredMark]
+) -> tuple[ErrorTrend, set[Sender], Sequence[Occurrences]]:
+    """Count the lines and the failures in each step of time. The steps continue until now, to show if it has stopped.
 
-    The steps continue until now, to show whether the error has stopped.
+    Also return the senders that are not just copies, and the occurrences to which `marks` can be applied.
     """
     first_ms, last_ms = time_span(groups)
     end_ms = max(last_ms, ids.now_ms())
     step_ms = trend_step_ms(first_ms, end_ms)
-    # If each group lies within one step, the groups already give the counts. Otherwise the nodes must count again.
-    if any(group.first_ms // step_ms != group.last_ms // step_ms for group in groups):
-        rows = reader.occurrences(query, first_ms, last_ms, step_ms)
-    else:
-        rows = [group.as_occurrences() for group in groups]
+    rows: Sequence[Occurrences] = [group.as_occurrences() for group in groups]
+    narrow_marks = MarksOnEvents(marks)
+    is_limited = any(map(narrow_marks.limited.concern, rows))
+    # The groups already give the counts, unless one of them crosses a step, or a mark needs more than they tell.
+    crosses_steps = any(group.first_ms // step_ms != group.last_ms // step_ms for group in groups)
+    if crosses_steps or is_limited or any(map(narrow_marks.matter_for, rows)):
+        rows = reader.occurrences(query, first_ms, last_ms, step_ms, marks)
 
     steps = range(first_ms // step_ms, end_ms // step_ms + 1)
     messages = Counter[int]()
@@ -131,7 +134,7 @@ def read_trend(
         if failures:
             senders.add(lines.sender)
     has_row = query == selection.query(only_errors=True)
-    listed = _read_as_listed(reader, selection, groups, step_ms) if has_row else []
+    listed = _read_as_listed(reader, selection, groups, step_ms, marks if is_limited else ()) if has_row else []
     for start_ms, failures in failure_trend(listed or rows, step_ms).items():
         # A copy may lie just outside the steps.
         occurrences[min(max(start_ms // step_ms, steps[0]), steps[-1])] += failures
@@ -141,11 +144,16 @@ def read_trend(
         counts=[messages[step] for step in steps],
         occurrences=[occurrences[step] for step in steps],
     )
-    return trend, senders
+    # A limited mark may cover an event through a copy of another kind, which only the listed lines include.
+    return trend, senders, listed if is_limited and listed else rows
 
 
 def _read_as_listed(
-    reader: PageReader, selection: ErrorSelection, groups: Sequence[LineGroup], step_ms: int
+    reader: PageReader,
+    selection: ErrorSelection,
+    groups: Sequence[LineGroup],
+    step_ms: int,
+    marks: Sequence[StoredMark],
 ) -> list[Occurrences]:
     """Return the lines that the error's row counts in the list, or nothing if those are the page's own lines.
 
@@ -163,7 +171,7 @@ def _read_as_listed(
             return []
     own_keys = set(keys)
     try:
-        return [lines for lines in reader.occurrences(query, *span, step_ms) if lines.key in own_keys]
+        return [lines for lines in reader.occurrences(query, *span, step_ms, marks) if lines.key in own_keys]
     except (CostlyQueryError, TableLimitError):
         reader.omissions.append("There are too many other errors to find the logged copies among them.")
         return []
@@ -204,11 +212,10 @@ def hosts_of(groups: Sequence[LineGroup]) -> list[AffectedValue]:
     for group in groups:
         if group.host:
             lines = group.as_occurrences()
-            clues = Clues(environment=environment_key(group.environment), host=group.host)
-            reports_by_error[lines.scope, lines.key].append(Report(lines, clues))
+            reports_by_error[lines.scope, lines.key].append(Report.of(lines, host=group.host))
     reports = [report for of_error in reports_by_error.values() for report in of_error]
     for of_error in reports_by_error.values():
-        note_names_of_hosts(of_error)
+        make_comparable(of_error)
     if not {"sdk", "collector"} <= {report.clues.host_named_by for report in reports}:
         return hosts
 

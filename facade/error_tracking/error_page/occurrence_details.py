@@ -71,7 +71,7 @@ def read_occurrence(
     if not nearby:
         return None
 
-    originals = originals_of_copies(nearby)
+    originals = originals_of_copies(nearby, are_all_copies=len(senders) == 1)
     failures = [message for message in nearby if message.id not in originals]
     message = opened or failures[-1]
     failure_id = originals.get(message.id, message.id)

@@ -68,14 +68,11 @@ def test_open_and_hidden_add_up(host, service, limit, hidden):
         assert row.occurrences == CRASHES
         threefold(host, "marks", "ignore", search, "--only", limit)
         try:
-            counts = [
-                [row.occurrences for row in client.patterns(search, marks=marks).patterns]
-                for marks in ("open", "hidden")
-            ]
+            lists = [client.patterns(search, marks=marks).patterns for marks in ("open", "hidden")]
             page = client.error(row.kind, service=service)
         finally:
             threefold(host, "marks", "undo")
 
-    assert counts == [[CRASHES - hidden], [hidden]]
+    assert [[row.occurrences for row in rows] for rows in lists] == [[CRASHES - hidden], [hidden]]
     assert (page["state"], page["occurrences"]) == ("open", CRASHES)
     assert {value["value"]: value["occurrences"] for value in page["hosts"]} == {"node-7": 12, "node-8": 60}

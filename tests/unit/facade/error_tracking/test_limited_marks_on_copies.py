@@ -4,8 +4,9 @@ import random
 
 import pytest
 
+from common.error_tracking.marks import limited_lines
 from common.query.error_tracking import sentry_fields as names
-from tests.support.facades.logged_copies import HOUR_S, TRACE, Shop
+from tests.support.facades.logged_copies import HOUR_S, TEMPLATE, TRACE, Shop
 
 CHECKOUT = {"route": "/checkout"}
 
@@ -59,12 +60,16 @@ def test_a_line_is_hidden_only_if_it_is_certainly_of_the_ignored_route(shop, clu
 
 
 @pytest.mark.parametrize("clue", ["trace", "caller", "heading"])
-def test_a_line_never_follows_an_event_that_it_contradicts(shop, clue):
+def test_a_line_never_follows_an_event_that_it_contradicts(shop, http, clue):
     crash(shop, -60, "/checkout", logged=False, clue=clue)
     crash(shop, -60.1, "/cart/tea", sent=False, clue=clue)
     shop.mark("ignored", only=CHECKOUT)
 
     assert open_and_hidden(shop) == open_and_hidden(shop, "messages") == [1, 1]
+    (row,) = shop.rows()
+    page = http.simulate_get("/v1/error", params={"at": row["example"]["id"]}).json
+    assert (page["state"], page["occurrences"]) == ("open", 2)
+    assert "copy_of" not in page["occurrence"]
 
 
 def test_uncertain_lines_are_hidden_once_every_route_is(shop):
@@ -90,7 +95,27 @@ def test_a_host_may_have_two_names(shop, http, name):
     assert shop.state() == "ignored"
 
 
-@pytest.mark.parametrize("seed", range(12))
+def test_a_host_is_ignored_by_the_name_that_only_a_copy_of_another_kind_has(shop, http):
+    for at_s in (-60, -59):
+        shop.send(at_s, text="cannot sync the group cooks", **{names.TEMPLATE: "cannot sync the group %s"})
+        shop.log(at_s + 0.5, "ERROR shop.sync cannot sync the group cooks", host="node-7")
+    shop.mark("ignored", TEMPLATE, only={"host": "node-7"})
+
+    assert open_and_hidden(shop) == [0, 2]
+    assert http.simulate_get("/v1/error", params={"kind": TEMPLATE}).json["state"] == "ignored"
+
+
+def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
+    monkeypatch.setattr(limited_lines, "MOST_SINGLE_MESSAGES", 5)
+    for number in range(9):
+        crash(shop, -60 + number, "/cart/tea" if number % 3 else "/checkout", sent=not number % 3, clue="trace")
+    shop.mark("ignored", only=CHECKOUT)
+
+    assert open_and_hidden(shop) == [6, 3]
+    assert open_and_hidden(shop, "messages") == [9, 3]
+
+
+@pytest.mark.parametrize("seed", range(int(__import__("os").environ.get("SEEDS", 12))))
 def test_open_and_hidden_add_up_and_nothing_outside_the_limit_is_hidden(shop, seed):
     choices = random.Random(seed)
     clue = ("", "trace", "caller", "heading")[seed % 4]

@@ -5,6 +5,7 @@ from asyncio import sleep
 import pytest
 
 from common.error_tracking.logged_copies import WINDOW_MS
+from common.error_tracking.marks.mark_limits import MarkLimit
 from common.query.error_tracking import sentry_fields as names
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
@@ -198,6 +199,26 @@ async def test_the_copy_of_an_ignored_event_is_not_new():
         log(world)
         await sleep(8)
         assert not world.receivers.received["ops"]
+
+
+@pytest.mark.parametrize(
+    ("limit", "other_crashes", "is_reported"),
+    [(("route", "/checkout"), 0, False), (("route", "/checkout"), 2, True), (("host", "node-7"), 0, False)],
+    ids=str,
+)
+@in_virtual_time
+async def test_a_limited_mark_silences_a_crash_with_its_copy_and_no_other(limit, other_crashes, is_reported):
+    sent = EVENT | {names.STACKTRACE: TRACE, names.TRANSACTION: "/checkout", names.HOST: "3f2a9c1b7d10"}
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", **RULE | {"by": "@service"})
+        world.mark(KIND, "shop", "ignored", only=MarkLimit.of(*limit))
+        await sleep(2)
+        world.post("TypeError: no cart", service="shop", level="error", **sent)
+        await sleep(8 if limit[0] == "host" else 0)
+        for _ in range(1 + other_crashes):
+            log(world, hostname="node-7")
+        await sleep(30)
+        assert bool(world.receivers.received["ops"]) == is_reported
 
 
 @in_virtual_time

@@ -1,0 +1,195 @@
+"""Defines what tells two failures of one error apart: their environment, caller, request, host and trace id.
+
+An event and a line spell some of these differently. An event has the route `/cart/*` where a line has the path
+`/cart/tea`, and an SDK in a container has another name for the host than the collector. `make_comparable` allows for
+that, so that `contradict` is true only for the messages of different failures.
+"""
+
+import functools
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+from urllib.parse import unquote
+
+from common.error_tracking.marks.error_states import Occurrences, Sender
+from common.error_tracking.marks.mark_storage import environment_key
+from common.protocol.log_message import Message, fields_of
+from common.query.conditions.condition_tree import Builtin
+from common.query.error_tracking import http_requests, sentry_fields
+from common.query.error_tracking.root_cause_exception import root_cause
+from common.query.grouping.group_by_dimensions import CALLER, ROUTE, TRACE
+from common.query.records import derived_record_values
+from common.query.records.service_and_host import source_of
+from common.query.stages.extract import Extract
+from common.query.values.value_shapes import shape_of
+
+FOREIGN_TRACES = 5  # see `are_from_different_tracers`
+
+# Flask and Django log a crash below a heading that names the path of its request.
+_HEADING_FIELD = "threefold.heading"
+HEADING = Extract(Builtin.TEXT, r"^[^\n]*(?:Exception on|Internal Server Error:) (?P<path>/\S*)", (_HEADING_FIELD,))
+# What a table must group by, after the stage HEADING, for the arguments of `Report.of`.
+SOURCES = CALLER, "@host", ROUTE, f"@shape({_HEADING_FIELD})", f"@shape({sentry_fields.REQUEST_URL})", TRACE
+
+
+class Clues(NamedTuple):
+    """What some messages tell about their failures. An empty value is unknown, and contradicts nothing.
+
+    Attributes:
+        paths: the routes and URL paths by which the request may be known. One in common is enough.
+        host_named_by: "sdk" or "collector" if only that side uses this name of a host.
+    """
+
+    environment: str = ""
+    caller: str = ""
+    remote_host: str = ""
+    paths: frozenset[str] = frozenset()
+    host: str = ""
+    host_named_by: str = ""
+    has_trace: bool = False
+
+
+@dataclass(eq=False, slots=True)
+class Report:
+    """A row of one error's messages that have the same clues, and the same trace id if they have one."""
+
+    lines: Occurrences
+    clues: Clues
+    trace: str = ""
+
+    @classmethod
+    def of(  # noqa: PLR0917 (they are the columns of a table)
+        cls,
+        lines: Occurrences,
+        caller: str | None = None,
+        host: str | None = None,
+        route: str | None = None,
+        heading: str | None = None,
+        url: str | None = None,
+        trace: str | None = None,
+    ) -> "Report":
+        """Build the report of some lines from their values of SOURCES."""
+        clues = Clues(
+            environment=environment_key(lines.environment),
+            caller=caller or "",
+            remote_host=dict(lines.limit_values).get("remote_host", ""),
+            paths=_paths_of(route, heading, url),
+            host=host or "",
+            has_trace=bool(trace),
+        )
+        return cls(lines, clues, trace or "")
+
+    @classmethod
+    def of_message(cls, lines: Occurrences, message: Message) -> "Report":
+        """Like `of`, for a row that counts only this message."""
+        fields = fields_of(message.fields)
+        cause = root_cause(message.msg, fields)
+        return cls.of(
+            lines,
+            caller=cause.caller if cause else None,
+            host=next(iter(source_of(Builtin.HOST, message.msg, fields).values()), None),
+            route=derived_record_values.value_of(ROUTE, fields),
+            heading=shape_of(HEADING.fields(message.msg).get(_HEADING_FIELD, "")),
+            url=shape_of(str(fields.get(sentry_fields.REQUEST_URL, ""))),
+            trace=derived_record_values.value_of(TRACE, fields),
+        )
+
+    @property
+    def first_ms(self) -> int:
+        return self.lines.first_ms
+
+    @property
+    def last_ms(self) -> int:
+        return self.lines.last_ms
+
+
+def make_comparable(reports: Sequence[Report]) -> None:
+    """Adjust the clues of one error's messages for `contradict`."""
+    sent = [report for report in reports if report.lines.is_sent]
+    logged = [report for report in reports if not report.lines.is_sent]
+
+    # A host that only SDKs name may be any host that only lines name.
+    shared_hosts = {report.clues.host for report in sent} & {report.clues.host for report in logged}
+    for report in reports:
+        if report.lines.sender is Sender.ACCESS_LINE:  # A proxy on another host may have written it.
+            report.clues = report.clues._replace(host="")
+        elif report.clues.host and report.clues.host not in shared_hosts:
+            report.clues = report.clues._replace(host_named_by="sdk" if report.lines.is_sent else "collector")
+
+    # A path that no event has may be one that an event spells differently.
+    sent_paths = {path for report in sent for path in report.clues.paths}
+    by_last_segment = defaultdict[str, list[str]](list)
+    for path in sorted(sent_paths):
+        by_last_segment[path.rpartition("/")[2]].append(path)
+
+    @functools.cache
+    def with_spellings(paths: frozenset[str]) -> frozenset[str]:
+        spellings = set(paths)
+        for path in paths:
+            candidates = (*by_last_segment[path.rpartition("/")[2]], *by_last_segment["*"])
+            spellings.update(other for other in candidates if _may_be_same(path, other))
+        return frozenset(spellings)
+
+    for report in logged:
+        if sent_paths.isdisjoint(report.clues.paths):
+            report.clues = report.clues._replace(paths=with_spellings(report.clues.paths))
+
+
+def contradict(first: Clues, second: Clues) -> bool:
+    """True if messages with these clues cannot report the same failure. The caller compares the trace ids."""
+    may_be_one_host = differ(first.host_named_by, second.host_named_by)
+    return (
+        differ(first.environment, second.environment)
+        or differ(first.caller, second.caller)
+        or differ(first.remote_host, second.remote_host)
+        or (differ(first.host, second.host) and not may_be_one_host)
+        or bool(first.paths and second.paths and first.paths.isdisjoint(second.paths))
+    )
+
+
+def differ(first: str, second: str) -> bool:
+    """True if both values are known, and are not the same."""
+    return bool(first and second) and first != second
+
+
+def are_from_different_tracers(traces: set[str], other_traces: set[str]) -> bool:
+    """True if two senders share no id, although both have many, or several and equally many.
+
+    A program may log OpenTelemetry's ids while its SDK makes its own. Each failure would then count twice.
+    """
+    fewest = min(len(traces), len(other_traces))
+    has_enough = fewest >= FOREIGN_TRACES or (fewest > 1 and len(traces) == len(other_traces))
+    return has_enough and traces.isdisjoint(other_traces)
+
+
+def add_routes_of_paths(reports: Collection[Report]) -> None:
+    """Give each line that names a path the route of the events with that path, even if its own event was lost.
+
+    Call this before `make_comparable`, which adds paths that are only possible.
+    """
+    routes_by_path = defaultdict[str, set[str]](set)
+    for report in reports:
+        if report.lines.is_sent:
+            for path in report.clues.paths:
+                routes_by_path[path].add(dict(report.lines.limit_values).get("route", ""))
+    for report in reports:
+        if report.clues.paths and not report.lines.is_sent:
+            routes = set[str]().union(*(routes_by_path.get(path, ()) for path in report.clues.paths))
+            # A route that is only a name, such as that of a controller, may depend on the method too.
+            if len(routes) == 1 and (route := routes.pop()).startswith("/"):
+                report.lines = report.lines._replace(partner_values=(("route", route),))
+
+
+@functools.lru_cache(maxsize=1_024)
+def _paths_of(route: str | None, heading: str | None, url: str | None) -> frozenset[str]:
+    """Return the paths by which a message knows its request. A route that is only a name is none of them."""
+    url_path = unquote(http_requests.PATH.part_of(url) or "").partition(" ")[0] if url else ""
+    return frozenset(path for path in (route, heading, url_path) if path and path.startswith("/"))
+
+
+def _may_be_same(path: str, events_path: str) -> bool:
+    """True if a line's path fits the end of an event's. It may lack the prefix under which its site is mounted."""
+    segments, events_segments = path.split("/")[1:], events_path.split("/")[1:]
+    pairs = zip(reversed(segments), reversed(events_segments), strict=False)
+    return len(segments) <= len(events_segments) and all(other in (segment, "*") for segment, other in pairs)
