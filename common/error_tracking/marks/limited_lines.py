@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from common.error_tracking import failure_clues
 from common.error_tracking.failure_clues import Report
 from common.error_tracking.logged_copies import (
-    NAMED_KINDS,
     WINDOW_MS,
     Reads,
     condition_for,
@@ -90,8 +89,9 @@ def divided_by_limits(
 
     if to_pair:
         nearby_count = sum(lines.messages for lines in nearby if (lines.scope, lines.key) in paired_kinds)
-        read_count = nearby_count if len(paired_kinds) <= NAMED_KINDS else sum(lines.messages for lines in nearby)
-        by_trace = read_count <= MOST_SINGLE_MESSAGES
+        # A search for some kinds may find others of their service too.
+        services = {lines.scope.service for lines in to_pair}
+        by_trace = sum(lines.messages for lines in nearby if lines.scope.service in services) <= MOST_SINGLE_MESSAGES
         reports_step_ms = fine_step_ms(step_ms) if by_trace else step_ms or trend_step_ms(first_ms, last_ms)
         read = functools.partial(_read_reports, to_pair, marks.names, reports_step_ms, by_trace=by_trace)
         matches = yield from read(request)
