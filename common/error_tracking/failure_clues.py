@@ -30,7 +30,10 @@ FOREIGN_TRACES = 5  # see `are_from_different_tracers`
 _HEADING_FIELD = "threefold.heading"
 HEADING = Extract(Builtin.TEXT, r"^[^\n]*(?:Exception on|Internal Server Error:) (?P<path>/\S*)", (_HEADING_FIELD,))
 # What a table must group by, after the stage HEADING, for the arguments of `Report.of`.
-SOURCES = CALLER, "@host", ROUTE, f"@shape({_HEADING_FIELD})", f"@shape({sentry_fields.REQUEST_URL})", TRACE
+# Each list is longer than the one before, and may give many more rows.
+PLACES = CALLER, "@host", ROUTE
+PLACES_AND_PATHS = *PLACES, f"@shape({_HEADING_FIELD})", f"@shape({sentry_fields.REQUEST_URL})"
+ALL_SOURCES = *PLACES_AND_PATHS, TRACE
 
 
 class Clues(NamedTuple):
@@ -69,7 +72,7 @@ class Report:
         url: str | None = None,
         trace: str | None = None,
     ) -> "Report":
-        """Build the report of some lines from their values of SOURCES."""
+        """Build the report of some lines from their values of ALL_SOURCES."""
         clues = Clues(
             environment=environment_key(lines.environment),
             caller=caller or "",
@@ -112,8 +115,9 @@ def make_comparable(reports: Sequence[Report]) -> None:
     # A host that only SDKs name may be any host that only lines name.
     shared_hosts = {report.clues.host for report in sent} & {report.clues.host for report in logged}
     for report in reports:
-        if report.lines.sender is Sender.ACCESS_LINE:  # A proxy on another host may have written it.
-            report.clues = report.clues._replace(host="")
+        if report.lines.sender is Sender.ACCESS_LINE:  # A proxy may have written it, with its own host and ids.
+            report.clues = report.clues._replace(host="", has_trace=False)
+            report.trace = ""
         elif report.clues.host and report.clues.host not in shared_hosts:
             report.clues = report.clues._replace(host_named_by="sdk" if report.lines.is_sent else "collector")
 

@@ -29,7 +29,9 @@ def count_once(reports: Sequence[Report], is_preferred: Callable[[Occurrences], 
     A failure counts at its best message for which `is_preferred` is true, or else at its best message.
     """
     failures = {report: report.lines.messages for report in reports}
-    preferred = {report for report in reports if is_preferred(report.lines)}
+    # An access line could take over a failure that its logged line has taken over already.
+    candidates = (report for report in reports if report.lines.sender is not Sender.ACCESS_LINE)
+    preferred = {report for report in candidates if is_preferred(report.lines)}
     for burst in _bursts(reports):
         for copy, original, count in burst.pairs:
             moved = min(count, failures[original]) if copy in preferred and original not in preferred else 0

@@ -8,7 +8,6 @@ If several senders report such an error, it is read with all that tells its fail
 out a line would free its event for another line.
 """
 
-import functools
 import itertools
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -38,13 +37,13 @@ from common.error_tracking.marks.mark_storage import MarkScope
 from common.error_tracking.marks.search_conditions import narrowed_search
 from common.error_tracking.messages_of_one_failure import count_once, share_limit_values
 from common.protocol.search import NO_SEARCH
-from common.query.grouping.group_by_dimensions import TRACE
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.pipelines.expressions import Dimension, Value
 from common.query.protocol.tables import Tabulate, encoded_plan
 
-# Up to so many messages are read by trace id and in short steps, which may take a row for each.
-MOST_SINGLE_MESSAGES = 20_000
+# With fewer clues, more lines stay open, but the failures still add up.
+MOST_MESSAGES_BY_TRACE = 20_000  # Each of these takes a row, also because they are read in short steps.
+MOST_MESSAGES_BY_PATH = 100_000  # Each of these may take a row, if the paths have names in them.
 
 _Error = tuple[MarkScope, str]  # a scope and a key
 
@@ -72,7 +71,6 @@ def divided_by_limits(
     plan = occurrences_plan(by_sender=True)
     answer = yield replace(_narrowed(surroundings, concerned), plan=encoded_plan(plan))
     nearby = list(occurrences_from_rows(plan, answer.rows()))
-    joins = {(lines.scope, lines.logged_key): lines for lines in concerned if lines.logged_key}
     senders = defaultdict[_Error, set[Sender]](set)
     for lines in itertools.chain(concerned, nearby):
         senders[lines.scope, lines.key].add(lines.sender)
@@ -88,24 +86,49 @@ def divided_by_limits(
         divided += (report.lines for report in _following_as(followed, list(map(Report.of, rows))))
 
     if to_pair:
-        nearby_count = sum(lines.messages for lines in nearby if (lines.scope, lines.key) in paired_kinds)
-        # A search for some kinds may find others of their service too.
-        services = {lines.scope.service for lines in to_pair}
-        by_trace = sum(lines.messages for lines in nearby if lines.scope.service in services) <= MOST_SINGLE_MESSAGES
-        reports_step_ms = fine_step_ms(step_ms) if by_trace else step_ms or trend_step_ms(first_ms, last_ms)
-        read = functools.partial(_read_reports, to_pair, marks.names, reports_step_ms, by_trace=by_trace)
-        matches = yield from read(request)
-        others = []
-        if sum(report.lines.messages for report in matches) < nearby_count:
-            others = _without((yield from read(surroundings)), matches, reports_step_ms)
-        for report in others:
-            if copies := joins.get((report.lines.scope, report.lines.key)):
-                report.lines = _following_like(copies, report.lines)
-        divided += _paired(list(_following_as(followed, matches)), others, marks)
+        divided += yield from _read_and_pair(
+            to_pair, followed, nearby, marks, request=request, surroundings=surroundings, step_ms=step_ms
+        )
 
     # During an upgrade, the node that has answered now may give a line another kind. Such lines stay undivided.
     origins = set(map(_origin, divided))
     return [lines for lines in followed if _origin(lines) not in origins] + divided
+
+
+def _read_and_pair(
+    rows: Sequence[Occurrences],
+    followed: Sequence[Occurrences],
+    nearby: Sequence[Occurrences],
+    marks: LimitedMarks,
+    *,
+    request: Tabulate,
+    surroundings: Tabulate,
+    step_ms: int,
+) -> Reads[list[Occurrences]]:
+    """Read some `rows` of `followed` again by their clues, and pair them. `nearby` counts the `surroundings`."""
+    # A search for some kinds may find others of their service too.
+    services = {lines.scope.service for lines in rows}
+    size = sum(lines.messages for lines in nearby if lines.scope.service in services)
+    sources: Sequence[str]
+    if size <= MOST_MESSAGES_BY_TRACE:
+        sources = failure_clues.ALL_SOURCES
+        step_ms = fine_step_ms(step_ms)
+    else:
+        sources = failure_clues.PLACES_AND_PATHS if size <= MOST_MESSAGES_BY_PATH else failure_clues.PLACES
+        step_ms = step_ms or trend_step_ms(min(lines.first_ms for lines in rows), max(lines.last_ms for lines in rows))
+
+    matches = yield from _read_reports(request, rows, marks.names, sources, step_ms)
+    kinds = _own_kinds(rows)
+    nearby_count = sum(lines.messages for lines in nearby if (lines.scope, lines.key) in kinds)
+    others = []
+    if sum(report.lines.messages for report in matches) < nearby_count:
+        everything = yield from _read_reports(surroundings, rows, marks.names, sources, step_ms)
+        others = _without(everything, matches, step_ms)
+    joins = {(lines.scope, lines.logged_key): lines for lines in rows if lines.logged_key}
+    for report in others:
+        if copies := joins.get((report.lines.scope, report.lines.key)):
+            report.lines = _following_like(copies, report.lines)
+    return _paired(list(_following_as(followed, matches)), others, marks)
 
 
 def _own_kinds(rows: Iterable[Occurrences]) -> set[_Error]:
@@ -125,10 +148,9 @@ def _origin(lines: Occurrences) -> tuple[object, ...]:
 
 
 def _read_reports(
-    rows: Sequence[Occurrences], limits: Sequence[str], step_ms: int, request: Tabulate, *, by_trace: bool
+    request: Tabulate, rows: Sequence[Occurrences], limits: Sequence[str], sources: Sequence[str], step_ms: int
 ) -> Reads[list[Report]]:
     """Read the messages that have the own kinds of `rows`, by their clues."""
-    sources = [source for source in failure_clues.SOURCES if by_trace or source != TRACE]
     also_by = [Dimension(f"clue_{number}", Value(source)) for number, source in enumerate(sources)]
     plan = occurrences_plan(step_ms, by_sender=True, limits=limits, also_by=also_by)
     with_heading = replace(plan, stages=(failure_clues.HEADING, *plan.stages))

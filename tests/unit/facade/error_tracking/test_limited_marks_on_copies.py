@@ -106,7 +106,7 @@ def test_a_host_is_ignored_by_the_name_that_only_a_copy_of_another_kind_has(shop
 
 
 def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
-    monkeypatch.setattr(limited_lines, "MOST_SINGLE_MESSAGES", 5)
+    monkeypatch.setattr(limited_lines, "MOST_MESSAGES_BY_TRACE", 5)
     for number in range(9):
         crash(shop, -60 + number, "/cart/tea" if number % 3 else "/checkout", sent=not number % 3, clue="trace")
     shop.mark("ignored", only=CHECKOUT)
