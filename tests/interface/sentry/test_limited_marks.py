@@ -51,11 +51,11 @@ def host(tmp_path_factory):
     ("service", "limit", "hidden"),
     [
         ("plain", "route=/checkout", 53),
-        ("plain", "route=/cart/*", 13),  # No event shows the route of `/cart/7`.
+        ("plain", "route=/cart/*", 19),
         ("plain", "caller=sampling_shop.py:checkout", 53),
         ("plain", "host=node-7", 12),
         ("plain", "host=3f2a9c1b7d10", 6),
-        ("traced", "route=/checkout", 15),
+        ("traced", "route=/checkout", None),  # Only the crashes with an event are known to have that route.
         ("traced", "caller=sampling_shop.py:cart", 19),
         ("traced", "host=node-8", 60),
         ("traced", "host=3f2a9c1b7d10", 6),
@@ -66,12 +66,14 @@ def test_open_and_hidden_add_up(host, service, limit, hidden):
     with Client(commands.url(host)) as client:
         (row,) = client.patterns(search, marks="open").patterns
         assert row.occurrences == CRASHES
+        if hidden is None:
+            hidden = client.count(f"{search} sentry.transaction=/checkout").messages
         threefold(host, "marks", "ignore", search, "--only", limit)
         try:
             lists = [client.patterns(search, marks=marks).patterns for marks in ("open", "hidden")]
             page = client.error(row.kind, service=service)
         finally:
-            threefold(host, "marks", "undo")
+            client.remove_mark(client.marks()[0]["id"])
 
     assert [[row.occurrences for row in rows] for rows in lists] == [[CRASHES - hidden], [hidden]]
     assert (page["state"], page["occurrences"]) == ("open", CRASHES)

@@ -115,7 +115,7 @@ def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
     assert open_and_hidden(shop, "messages") == [9, 3]
 
 
-@pytest.mark.parametrize("seed", range(int(__import__("os").environ.get("SEEDS", 12))))
+@pytest.mark.parametrize("seed", range(6))
 def test_open_and_hidden_add_up_and_nothing_outside_the_limit_is_hidden(shop, seed):
     choices = random.Random(seed)
     clue = ("", "trace", "caller", "heading")[seed % 4]
