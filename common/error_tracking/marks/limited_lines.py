@@ -2,47 +2,241 @@
 
 Grouping by these values is slow, and can give many rows. So a table of occurrences is first read without them, and only
 the errors with such a mark are read again. Without limited marks, nothing is read.
+
+If several senders report such an error, it is read with all that tells its failures apart, and
+`messages_of_one_failure.py` pairs its messages. Those outside the user's search and range take part, because leaving
+out a line would free its event for another line.
 """
 
-from collections.abc import Sequence
+import itertools
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from common.error_tracking.logged_copies import Reads, condition_for, follow_events
+from common.error_tracking import failure_clues
+from common.error_tracking.failure_clues import Report
+from common.error_tracking.logged_copies import (
+    WINDOW_MS,
+    Reads,
+    condition_for,
+    fine_step_ms,
+    follow_events,
+    id_bounds,
+    runs_of,
+)
 from common.error_tracking.marks.error_states import (
     LimitedMarks,
     MarksOnEvents,
     Occurrences,
+    Sender,
     occurrences_from_rows,
     occurrences_plan,
 )
+from common.error_tracking.marks.mark_storage import MarkScope
 from common.error_tracking.marks.search_conditions import narrowed_search
+from common.error_tracking.messages_of_one_failure import count_once, share_limit_values
+from common.protocol.search import NO_SEARCH
+from common.query.grouping.time_buckets import trend_step_ms
+from common.query.pipelines.expressions import Dimension, Value
 from common.query.protocol.tables import Tabulate, encoded_plan
+
+# With fewer clues, more lines stay open, but the failures still add up.
+MOST_MESSAGES_BY_TRACE = 20_000  # Each of these takes a row, also because they are read in short steps.
+MOST_MESSAGES_BY_PATH = 100_000  # Each of these may take a row, if the paths have names in them.
+
+_Error = tuple[MarkScope, str]  # a scope and a key
 
 
 def ready_for_marks(
-    occurrences: Sequence[Occurrences], request: Tabulate, marks: MarksOnEvents, *, step_ms: int = 0, by_sender: bool
+    occurrences: Sequence[Occurrences], request: Tabulate, marks: MarksOnEvents, *, step_ms: int = 0
 ) -> Reads[list[Occurrences]]:
-    """Give `occurrences` the `limit_values` and events that `marks` need. The other arguments have made their table."""
-    divided = yield from _divided(occurrences, request, marks.limited, step_ms, by_sender=by_sender)
-    return (
-        yield from follow_events(
-            divided, request.search, marks.matter_for, step_ms=step_ms, by_sender=by_sender, limits=marks.limited.names
-        )
-    )
+    """Give `occurrences` the events and values that `marks` need. They are the answer to `request`, by sender."""
+    followed = yield from follow_events(occurrences, request.search, marks.matter_for, step_ms=step_ms)
+    return (yield from divided_by_limits(followed, request, marks.limited, step_ms))
 
 
-def _divided(
-    occurrences: Sequence[Occurrences], request: Tabulate, marks: LimitedMarks, step_ms: int, *, by_sender: bool
-) -> Reads[Sequence[Occurrences]]:
-    concerned = list(filter(marks.concern, occurrences)) if marks.names else []
+def divided_by_limits(
+    followed: list[Occurrences], request: Tabulate, marks: LimitedMarks, step_ms: int = 0
+) -> Reads[list[Occurrences]]:
+    """Divide the rows that `marks` concern. `follow_events` has made `followed` from the answer to `request`."""
+    concerned = list(filter(marks.concern, followed)) if marks.names else []
     if not concerned:
-        return occurrences
-    plan = occurrences_plan(step_ms, by_sender=by_sender, limits=marks.names)
-    search = narrowed_search(request.search, condition_for(concerned))
-    answer = yield replace(request, search=search, plan=encoded_plan(plan))
-    divided = list(filter(marks.concern, occurrences_from_rows(plan, answer.rows())))
+        return followed
+
+    # Indexes tell quickly which of these errors have several senders.
+    first_ms, last_ms = min(lines.first_ms for lines in concerned), max(lines.last_ms for lines in concerned)
+    after, before = id_bounds(first_ms - WINDOW_MS, last_ms + WINDOW_MS)
+    surroundings = replace(request, after=after, before=before, search=NO_SEARCH)
+    plan = occurrences_plan(by_sender=True)
+    answer = yield replace(_narrowed(surroundings, concerned), plan=encoded_plan(plan))
+    nearby = list(occurrences_from_rows(plan, answer.rows()))
+    senders = defaultdict[_Error, set[Sender]](set)
+    for lines in itertools.chain(concerned, nearby):
+        senders[lines.scope, lines.key].add(lines.sender)
+    to_pair = [lines for lines in concerned if len(senders[lines.scope, lines.key]) > 1]
+    paired_kinds = _own_kinds(to_pair)
+
+    divided: list[Occurrences] = []
+    if alone := [lines for lines in concerned if (lines.scope, lines.own_key) not in paired_kinds]:
+        plan = occurrences_plan(step_ms, by_sender=True, limits=marks.names)
+        answer = yield replace(_narrowed(request, alone), plan=encoded_plan(plan))
+        kinds = _own_kinds(alone)
+        rows = [lines for lines in occurrences_from_rows(plan, answer.rows()) if (lines.scope, lines.key) in kinds]
+        divided += (report.lines for report in _following_as(followed, list(map(Report.of, rows))))
+
+    if to_pair:
+        divided += yield from _read_and_pair(
+            to_pair, followed, nearby, marks, request=request, surroundings=surroundings, step_ms=step_ms
+        )
+
     # During an upgrade, the node that has answered now may give a line another kind. Such lines stay undivided.
-    origins = {lines.origin for lines in divided} & {lines.origin for lines in concerned}
-    others = [lines for lines in occurrences if lines.origin not in origins]
-    return others + [lines for lines in divided if lines.origin in origins]
+    origins = set(map(_origin, divided))
+    return [lines for lines in followed if _origin(lines) not in origins] + divided
+
+
+def _read_and_pair(
+    rows: Sequence[Occurrences],
+    followed: Sequence[Occurrences],
+    nearby: Sequence[Occurrences],
+    marks: LimitedMarks,
+    *,
+    request: Tabulate,
+    surroundings: Tabulate,
+    step_ms: int,
+) -> Reads[list[Occurrences]]:
+    """Read some `rows` of `followed` again by their clues, and pair them. `nearby` counts the `surroundings`."""
+    # A search for some kinds may find others of their service too.
+    services = {lines.scope.service for lines in rows}
+    size = sum(lines.messages for lines in nearby if lines.scope.service in services)
+    sources: Sequence[str]
+    if size <= MOST_MESSAGES_BY_TRACE:
+        sources = failure_clues.ALL_SOURCES
+        step_ms = fine_step_ms(step_ms)
+    else:
+        sources = failure_clues.PLACES_AND_PATHS if size <= MOST_MESSAGES_BY_PATH else failure_clues.PLACES
+        step_ms = step_ms or trend_step_ms(min(lines.first_ms for lines in rows), max(lines.last_ms for lines in rows))
+
+    matches = yield from _read_reports(request, rows, marks.names, sources, step_ms)
+    kinds = _own_kinds(rows)
+    nearby_count = sum(lines.messages for lines in nearby if (lines.scope, lines.key) in kinds)
+    others = []
+    if sum(report.lines.messages for report in matches) < nearby_count:
+        everything = yield from _read_reports(surroundings, rows, marks.names, sources, step_ms)
+        others = _without(everything, matches, step_ms)
+    joins = {(lines.scope, lines.logged_key): lines for lines in rows if lines.logged_key}
+    for report in others:
+        if copies := joins.get((report.lines.scope, report.lines.key)):
+            report.lines = _following_like(copies, report.lines)
+    return _paired(list(_following_as(followed, matches)), others, marks)
+
+
+def _own_kinds(rows: Iterable[Occurrences]) -> set[_Error]:
+    return {(lines.scope, lines.own_key) for lines in rows}
+
+
+def _narrowed(request: Tabulate, rows: Iterable[Occurrences]) -> Tabulate:
+    """Narrow a request to the kinds that these lines have themselves."""
+    own = {(lines.scope, lines.own_key): lines for lines in rows}
+    condition = condition_for(lines._replace(key=lines.own_key) for lines in own.values())
+    return replace(request, search=narrowed_search(request.search, condition))
+
+
+def _origin(lines: Occurrences) -> tuple[object, ...]:
+    """Like `Occurrences.origin`, but the same before and after access lines have followed their events."""
+    return lines.scope, lines.environment, lines.release, lines.own_key, min(lines.sender, Sender.LINE), lines.quote
+
+
+def _read_reports(
+    request: Tabulate, rows: Sequence[Occurrences], limits: Sequence[str], sources: Sequence[str], step_ms: int
+) -> Reads[list[Report]]:
+    """Read the messages that have the own kinds of `rows`, by their clues."""
+    also_by = [Dimension(f"clue_{number}", Value(source)) for number, source in enumerate(sources)]
+    plan = occurrences_plan(step_ms, by_sender=True, limits=limits, also_by=also_by)
+    with_heading = replace(plan, stages=(failure_clues.HEADING, *plan.stages))
+    answer = yield replace(_narrowed(request, rows), plan=encoded_plan(with_heading))
+    table = list(answer.rows())
+    start = list(plan.stages[0].writes()).index(also_by[0].name)
+    kinds = _own_kinds(rows)
+    return [
+        Report.of(lines, *cells[start : start + len(sources)])
+        for cells, lines in zip(table, occurrences_from_rows(plan, table), strict=True)
+        if (lines.scope, lines.key) in kinds
+    ]
+
+
+def _without(reports: Iterable[Report], matches: Iterable[Report], step_ms: int) -> list[Report]:
+    """Take from `reports` the messages that `matches` has too."""
+
+    def group_of(report: Report) -> object:
+        return report.lines.origin, report.lines.level, report.first_ms // step_ms, report.clues, report.trace
+
+    matched = Counter[object]()
+    for report in matches:
+        matched[group_of(report)] += report.lines.messages
+    rest = []
+    for report in reports:
+        group = group_of(report)
+        count = min(matched[group], report.lines.messages)
+        matched[group] -= count
+        if count < report.lines.messages:
+            lines = report.lines._replace(messages=report.lines.messages - count)
+            rest.append(Report(lines, report.clues, report.trace))
+    return rest
+
+
+def _following_as(followed: Iterable[Occurrences], reports: Sequence[Report]) -> Iterator[Report]:
+    """Let messages that were read again follow the same events as before, by counting them off in the order of time."""
+    kinds = _own_kinds(report.lines for report in reports)
+    earlier = defaultdict[object, deque[Occurrences]](deque)
+    of_kinds = (lines for lines in followed if (lines.scope, lines.own_key) in kinds)
+    for lines in sorted(of_kinds, key=lambda lines: lines.first_ms):
+        earlier[_origin(lines)].append(lines)
+
+    with_events = {origin for origin, rows in earlier.items() if any(lines.event for lines in rows)}
+    for report in sorted(reports, key=lambda report: report.first_ms):
+        origin = _origin(report.lines)
+        if origin not in with_events:
+            if origin in earlier:
+                yield report
+            continue
+        models = earlier[origin]
+        remaining = report.lines.messages
+        while remaining:
+            model = models[0]
+            # The last row also stands for the lines that have arrived since.
+            count = min(remaining, model.messages) if len(models) > 1 else remaining
+            yield Report(_following_like(model, report.lines._replace(messages=count)), report.clues, report.trace)
+            remaining -= count
+            models[0] = model._replace(messages=model.messages - count)
+            if len(models) > 1 and not models[0].messages:
+                models.popleft()
+
+
+def _following_like(model: Occurrences, lines: Occurrences) -> Occurrences:
+    return lines._replace(key=model.key, logged_key=model.logged_key, event=model.event, sender=model.sender)
+
+
+def _paired(matches: Sequence[Report], others: Sequence[Report], marks: LimitedMarks) -> list[Occurrences]:
+    """Return the rows of `matches` with their `partner_values` and `failures`."""
+    others_by_error = _by_error(others)
+    result = []
+    for error, reports in _by_error(matches).items():
+        if not marks.concern(reports[0].lines):  # These lines have the kind of some copies, but follow no event.
+            result += (report.lines for report in reports)
+            continue
+        with_others = [*reports, *others_by_error.get(error, ())]
+        for burst in runs_of(with_others, WINDOW_MS):
+            failure_clues.add_routes_of_paths(burst)
+        failure_clues.make_comparable(with_others)
+        share_limit_values(with_others, marks.cover)
+        failures = count_once(reports, marks.cover)
+        result += (report.lines._replace(failures=count) for report, count in zip(reports, failures, strict=True))
+    return result
+
+
+def _by_error(reports: Iterable[Report]) -> Mapping[_Error, list[Report]]:
+    by_error = defaultdict[_Error, list[Report]](list)
+    for report in reports:
+        by_error[report.lines.scope, report.lines.key].append(report)
+    return by_error
