@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from common.error_tracking.marks.message_kind_hashes import Wildcards, masked_kind, wildcards_of
 from common.query.error_tracking import classify_record, kind_details
+from common.query.error_tracking.exception_dimensions import AROUND_QUOTE
 from common.query.grouping.group_by_dimensions import RECORD_KIND
 from common.query.syntax.quoting import quoted
 
@@ -16,7 +17,7 @@ class DividedKinds:
     """The kinds of which some of the given keys are parts."""
 
     def __init__(self, keys: Iterable[str] = ()) -> None:
-        parts = (classify_record.spelled(key) for key in keys if "; " in key)
+        parts = (classify_record.spelled(key) for key in keys if "; " in key or AROUND_QUOTE in key)
         self._kinds = {ancestor for part in parts for ancestor in kind_details.ancestors(part)}
         self._templates: dict[Wildcards, set[str]] = {}
 

@@ -16,6 +16,7 @@ from common.client.replicated_objects import ObjectKind
 from common.error_tracking.marks.mark_storage import ID_CHARACTERS, MarkScope
 from common.error_tracking.marks.message_kind_hashes import HashedKinds, Wildcards, hash_of, masked_kind
 from common.query.error_tracking import classify_record
+from common.query.error_tracking.kind_details import BEFORE_WORDS
 from common.topics import Topics, stored_name
 
 NOTE_CHARACTERS = 500  # enough for a sentence and a link, and short enough for a row and a chat
@@ -87,7 +88,9 @@ class NoteIndex:
     def _covering(self, scope: MarkScope, kind: str) -> list[StoredNote]:
         hashes = {hash_of(masked_kind(kind, wildcards)) for wildcards in self._wildcards.get(scope, ())}
         notes = (self._notes.get((scope, kind_hash)) for kind_hash in hashes)
-        return [note for note in notes if note and not (note.excepted and note.excepted.covers(kind))]
+        found = [note for note in notes if note and not (note.excepted and note.excepted.covers(kind))]
+        without_words, _, words = kind.partition(BEFORE_WORDS)
+        return self._covering(scope, without_words) if words and not found else found
 
 
 def _newest_first(notes: Iterable[StoredNote]) -> list[StoredNote]:

@@ -7,6 +7,9 @@ eve left" is not new after "user <*> left" has occurred with other names.
 Unlike that view, it also tells forms apart by the *signature* of their error (see `exception_dimensions`), because a
 text such as "unhandled exception" may stand for any bug. A *group* is the values of the rule's `by`. A *family* is the
 forms that could merge: those with the same group, signature and punctuation.
+
+The form of an exception may end with the program's own words (see `own_words`). Other words make another kind. But the
+exception without any words may have come from any place, so it makes all words known, and any words make it known.
 """
 
 import heapq
@@ -16,12 +19,9 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from typing import NamedTuple
 
 from common import fair_shares
-from common.query.error_tracking.exception_dimensions import (
-    AFTER_DOUBTFUL_NAME,
-    AROUND_QUOTE,
-    BEFORE_NAMES,
-    BEFORE_SIGNATURE,
-)
+from common.error_tracking.merging_similar_kinds import merged_forms
+from common.query.error_tracking import own_words
+from common.query.error_tracking.exception_dimensions import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, BEFORE_SIGNATURE
 from common.query.grouping import group_by_dimensions
 from common.query.pipelines.column_types import TIME, Cell
 from common.query.pipelines.expressions import Aggregate, Dimension, Value
@@ -53,9 +53,13 @@ class GroupForm(NamedTuple):
     @classmethod
     def of(cls, values: _Group) -> "GroupForm":
         """The inverse of `values`. A quote is dropped, because records with different ones may be one kind."""
-        text, _, _ = ((values[-1] if values else None) or "").partition(AROUND_QUOTE)
-        form, _, signature = text.partition(BEFORE_SIGNATURE)
-        return cls(values[:-1], form, signature)
+        return cls(values[:-1], *own_words.form_and_signature((values[-1] if values else None) or ""))
+
+    @property
+    def without_words(self) -> "GroupForm | None":
+        """The same exception without the program's own words, or None if it has none."""
+        message, _, words = self.form.partition(own_words.AFTER_MESSAGE)
+        return GroupForm(self.group, message, self.signature) if words else None
 
     @property
     def values(self) -> _Group:
@@ -139,10 +143,15 @@ class KnownKinds:
         self._families: dict[_Family, dict[GroupForm, None]] = {}  # in the order of their addition
         self._added: dict[_Family, int] = {}  # to each family, since it was thinned
         self._name_counts = Counter[_Family]()  # for each error without its names, the number of its families
+        self._latest_words: dict[GroupForm, GroupForm] = {}  # for an exception without words, its latest form with some
 
     def has(self, key: GroupForm, time_ms: int) -> bool:
         """True if a form has occurred within the duration before a time, or after that time."""
-        return key in self.last_ms and self.last_ms[key] > time_ms - self._duration_ms
+        oldest_ms = time_ms - self._duration_ms
+        if self.last_ms.get(key, oldest_ms) > oldest_ms:
+            return True
+        relative = key.without_words or self._latest_words.get(key)
+        return relative is not None and self.last_ms.get(relative, oldest_ms) > oldest_ms
 
     def recognise(self, key: GroupForm) -> None:
         """A subclass with a further source of known forms looks a form up there."""
@@ -153,6 +162,10 @@ class KnownKinds:
         A *family* is the forms that could merge into one template. Memory is bounded in two ways: a growing family
         keeps only a few forms of each template, and the largest sender loses its oldest when there are too many in all.
         """
+        if whole := key.without_words:
+            latest = self._latest_words.get(whole)
+            if latest is None or self.last_ms[latest] <= time_ms:
+                self._latest_words[whole] = key
         if key in self.last_ms:
             self.last_ms[key] = max(self.last_ms[key], time_ms)
             return
@@ -263,6 +276,8 @@ class KnownKinds:
         for key in keys:
             family = key.family
             del self.last_ms[key], self._families[family][key]
+            if (whole := key.without_words) and self._latest_words.get(whole) == key:
+                del self._latest_words[whole]
             if not self._families[family]:
                 del self._families[family], self._added[family]
                 self._name_counts[key.unnamed_family] -= 1
@@ -271,7 +286,7 @@ class KnownKinds:
 
 
 def _merged(keys: Iterable[GroupForm]) -> Iterator[tuple[str, list[GroupForm]]]:
-    """`message_templates.merged` for the forms of one group."""
+    """`merged_forms` for the forms of one group."""
     by_form = {key.form: key for key in keys}
-    for template, forms in message_templates.merged(by_form):
+    for template, forms in merged_forms(by_form):
         yield template, [by_form[form] for form in forms]

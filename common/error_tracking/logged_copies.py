@@ -30,7 +30,14 @@ from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
 from common.protocol.search import Search
 from common.query.conditions.condition_tree import Condition, Or
-from common.query.error_tracking import classify_record, copy_kinds, http_requests, kind_details, sentry_fields
+from common.query.error_tracking import (
+    classify_record,
+    copy_kinds,
+    http_requests,
+    kind_details,
+    own_words,
+    sentry_fields,
+)
 from common.query.grouping.group_by_dimensions import STATUS
 from common.query.pipelines.expressions import Dimension, Value
 from common.query.protocol.search import encoded_search
@@ -40,7 +47,6 @@ from common.text.lazy_regex import lazy_regex
 
 WINDOW_MS = 120_000  # The time of a line may be that of its collection, which can lag behind.
 TIE_MS = 10_000  # Events whose distances from some lines differ by less than this share those lines.
-PREFIX_ENDS = " :|]"  # A logger's prefix ends with one of these.
 NAMED_KINDS = 20  # A query for more kinds than this names only their services.
 MOST_KINDS_PER_QUOTE = 50  # A quote of more kinds identifies none, and pairing them would take quadratic time.
 MOST_SPANS = 4  # More ranges of time than this are read as one.
@@ -93,6 +99,7 @@ def follow_events(
     known_events = [row for row in itertools.chain(occurrences, other_events) if row.is_event]
     occurrences, access_lines = yield from _follow_requests(occurrences, known_events, limits)
     quotes = _quotes_in(occurrences, [row for row in known_events if row.quote])
+    quotes |= _same_exceptions(occurrences, known_events)
     wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
     wanted = [lines for lines in wanted if not lines.is_event]
     if not wanted:
@@ -266,7 +273,10 @@ class _Events:
             for quote in fitting:
                 keys_by_quote[scope, quote].append(key)
         for row in sorted(rows, key=_first_ms):
-            for key in {row.key, *keys_by_quote.get((row.scope, row.quote), ())}:
+            for key in {
+                row.key,
+                *(key for name in (row.quote, row.key) for key in keys_by_quote.get((row.scope, name), ())),
+            }:
                 error = row.scope, key
                 if error in self._rows:
                     self._rows[error].append(row)
@@ -351,7 +361,7 @@ def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]
     for scope, key in errors - {(row.scope, row.key) for row in events}:
         kind, details = kind_details.split(classify_record.as_quoted(key))
         spellings = dict.fromkeys([kind, _TRAILING_IDS.sub("", kind), classify_record.without_code(kind)])
-        for ending in itertools.chain.from_iterable(map(_endings, spellings)):
+        for ending in itertools.chain.from_iterable(map(own_words.endings, spellings)):
             candidates = sorted(quotes_by_outline.get((scope, copy_kinds.outline(ending)), ()))[:MOST_KINDS_PER_QUOTE]
             if fitting := [quote for quote in candidates if copy_kinds.fits(ending + details, quote)]:
                 found[scope, key] = fitting
@@ -359,10 +369,20 @@ def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]
     return found
 
 
-def _endings(kind: str) -> Iterator[str]:
-    """Yield a kind, and then what remains of it after each possible prefix of a logger."""
-    yield kind
-    yield from (kind[index + 1 :] for index, character in enumerate(kind) if character in PREFIX_ENDS)
+def _same_exceptions(occurrences: Iterable[Occurrences], events: Iterable[Occurrences]) -> dict[_Error, list[str]]:
+    """Like `_quotes_in`, but with the keys of the events that differ only in the program's own words."""
+    keys_by_scope = defaultdict[MarkScope, set[str]](set)
+    for scope, key in {(row.scope, row.key) for row in events}:
+        if own_words.may_have_words(key):
+            keys_by_scope[scope].add(key)
+    if not keys_by_scope:
+        return {}
+    finders = {scope: own_words.EventsByWords(sorted(keys)) for scope, keys in keys_by_scope.items()}
+    found = {}
+    for scope, key in {(lines.scope, lines.key) for lines in occurrences if lines.scope in finders}:
+        if key not in keys_by_scope[scope] and (fitting := finders[scope].fitting(key)) is not None:
+            found[scope, key] = fitting
+    return found
 
 
 def _may_follow(lines: Occurrences, event: Occurrences) -> bool:

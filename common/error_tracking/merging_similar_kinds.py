@@ -11,17 +11,19 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from common.error_tracking import merging_url_paths
 from common.query.conditions.condition_tree import compiled
-from common.query.error_tracking import classify_record
-from common.query.error_tracking.exception_dimensions import BEFORE_SIGNATURE
+from common.query.error_tracking import classify_record, kind_details, own_words
+from common.query.error_tracking.exception_dimensions import AROUND_QUOTE, BEFORE_SIGNATURE
 from common.query.error_tracking.http_requests import Request
 from common.query.error_tracking.wildcard_matching import ANY, ANY_PATH, expression_of
 from common.query.reducers import message_templates
-from common.query.reducers.message_templates import Paced, Seen
+from common.query.reducers.message_templates import FEWEST_VALUES, FIXED_SHARE, Paced, Seen
 from common.query.values import masking_for_patterns
 
 # The query of a flood excludes the other rows with its status, and a query has limits. Further rows join the flood.
 ROWS_BESIDE_FLOOD = 40
 CHARACTERS_BESIDE_FLOOD = 2_500
+# No program has so many places that log one exception in the same way, so a word with so many values is data.
+PLENTY_OF_VALUES = 30
 
 Row = tuple[str, list[str]]  # a template, and its keys
 
@@ -31,7 +33,7 @@ def merged(counts: Mapping[str, int], paced: Paced = iter) -> Iterator[Row]:
 
     `counts` has the number of messages of each kind, by its key. Similar text patterns are merged, and so are similar
     requests with the same status, as in `GET /products/<*> 500`. An exception is its own row, unless its message's
-    pattern counts. `paced` wraps long loops, so that other work can run in between.
+    pattern or the program's own words count. `paced` wraps long loops, so that other work can run in between.
     """
     forms_by_signature = defaultdict[str, list[str]](list)
     request_counts_by_status = defaultdict[str, dict[Request, int]](dict)
@@ -41,14 +43,47 @@ def merged(counts: Mapping[str, int], paced: Paced = iter) -> Iterator[Row]:
         elif _is_exact(key):
             yield key, [key]
         else:
-            form, signature = _divided(key)
+            form, signature = own_words.form_and_signature(key)
             forms_by_signature[signature].append(form)
 
     for signature, forms in paced(forms_by_signature.items()):
-        yield from _with_signature(message_templates.merged(forms, paced), signature)
+        yield from _with_signature(merged_forms(forms, paced), signature)
     for request_counts in paced(request_counts_by_status.values()):
         for template, requests in paced(_merged_requests(request_counts).items()):
             yield _key_of_request(template), [_key_of_request(request) for request in requests]
+
+
+def merged_forms(
+    forms: Iterable[str], paced: Paced = iter, *, fewest: int = FEWEST_VALUES, fixed_share: float = FIXED_SHARE
+) -> Iterator[Row]:
+    """Like `message_templates.merged`, for the forms of one signature, which may end with a program's own words.
+
+    The exceptions' messages are merged first, and then the words of each template. In one step, a long message would
+    count as fixed words, and so let "cannot charge the card" merge with "cannot load the widget".
+    """
+    forms_by_message = defaultdict[str, list[str]](list)
+    for form in paced(forms):
+        forms_by_message[form.partition(own_words.AFTER_MESSAGE)[0]].append(form)
+
+    for template, messages in message_templates.merged(forms_by_message, paced, fewest=fewest, fixed_share=fixed_share):
+        without_words = []
+        forms_by_host: dict[str, dict[str, list[str]]] = {}  # and then by their words
+        for form in itertools.chain.from_iterable(map(forms_by_message.__getitem__, messages)):
+            if own_words.AFTER_MESSAGE in form:
+                words, host = kind_details.split(form.partition(own_words.AFTER_MESSAGE)[2])
+                forms_by_host.setdefault(host, {}).setdefault(words, []).append(form)
+            else:
+                without_words.append(form)
+        if without_words:
+            yield template if len(without_words) > 1 else without_words[0], without_words
+
+        for host, forms_by_words in forms_by_host.items():
+            for words_template, all_words in message_templates.merged(
+                forms_by_words, paced, fewest=fewest, fixed_share=fixed_share, plenty=PLENTY_OF_VALUES
+            ):
+                members = [form for words in paced(all_words) for form in forms_by_words[words]]
+                message, *others = {form.partition(own_words.AFTER_MESSAGE)[0] for form in members}
+                yield (template if others else message) + own_words.AFTER_MESSAGE + words_template + host, members
 
 
 def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Paced = iter) -> Iterator[Row]:
@@ -63,14 +98,15 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
         forms = defaultdict[str, dict[str, Seen]](dict)
         for key in paced(seen):
             if not _is_exact(key):
-                form, signature = _divided(key)
+                form, signature = own_words.form_and_signature(key)
                 forms[signature][form] = seen[key]
         return forms
 
     # Text patterns have their own test of similarity.
     earlier_forms = forms_by_signature(earlier)
     for signature, forms in paced(forms_by_signature(recent).items()):
-        yield from _with_signature(message_templates.new_among(forms, earlier_forms[signature], paced), signature)
+        rows = message_templates.new_among(forms, earlier_forms[signature], paced, merged_forms)
+        yield from _with_signature(rows, signature)
 
     # Of the other unseen keys, drop the requests that share a template with an earlier request.
     unseen = {key: recent[key].messages for key in paced(recent) if key not in earlier and _is_exact(key)}
@@ -91,19 +127,14 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
 
 def _is_exact(key: str) -> bool:
     """True for a key without a form, such as that of a request or of an exception with a frame."""
-    return key.startswith(BEFORE_SIGNATURE)
-
-
-def _divided(key: str) -> tuple[str, str]:
-    """Divide a key into its form and the rest, which is "" for a plain pattern."""
-    form, separator, signature = key.partition(BEFORE_SIGNATURE)
-    return form, separator + signature
+    return key.startswith(BEFORE_SIGNATURE) and AROUND_QUOTE not in key
 
 
 def _with_signature(rows: Iterable[Row], signature: str) -> Iterator[Row]:
-    """Turn rows of forms into rows of keys. This is the inverse of `_divided`."""
+    """Turn rows of forms into rows of keys."""
     for template, forms in rows:
-        yield template + signature, [form + signature for form in forms] if signature else forms
+        keys = [own_words.key_from(form, signature) for form in forms] if signature else forms
+        yield own_words.key_from(template, signature), keys
 
 
 def _key_of_request(request: Request) -> str:
@@ -136,7 +167,7 @@ def family_of(key: str) -> str:
 
 
 def is_template(key: str) -> bool:
-    return ANY in key if _is_exact(key) else masking_for_patterns.ANY_WORD in _divided(key)[0]
+    return ANY in key if _is_exact(key) else masking_for_patterns.ANY_WORD in own_words.form_and_signature(key)[0]
 
 
 def fits(key: str, template: str) -> bool:
@@ -144,7 +175,8 @@ def fits(key: str, template: str) -> bool:
     if not is_template(template):
         return key == template
     if not _is_exact(template):
-        (form, signature), (template_form, template_signature) = _divided(key), _divided(template)
+        form, signature = own_words.form_and_signature(key)
+        template_form, template_signature = own_words.form_and_signature(template)
         return signature == template_signature and masking_for_patterns.fits(form, template_form)
     return bool(compiled(expression_of(classify_record.spelled(template))).search(classify_record.spelled(key)))
 

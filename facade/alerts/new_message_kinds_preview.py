@@ -11,7 +11,7 @@ from common.alerts.notifications import CAUSE, FLOOD_KINDS, PATTERN
 from common.alerts.rules import Group, Rule
 from common.error_tracking.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
 from common.error_tracking.new_http_request_kinds import NewRequests, with_stand_in
-from common.query.error_tracking import classify_record
+from common.query.error_tracking import classify_record, own_words
 from common.query.error_tracking.exception_dimensions import FORM_PLACE
 from common.query.values import masking_for_patterns
 from facade.alerts.preview_firings import Firing
@@ -107,10 +107,10 @@ def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind
         # A template is a masked text, perhaps followed by a root cause. A kind that is identified by its exception
         # alone has no text, and is shown by its cause or else by the exception's signature.
         pattern, cause = map(classify_record.shown, masking_for_patterns.split_cause(kind.template))
-        if not pattern:
+        if FORM_PLACE in kind.forms[0].signature or kind.forms[0].without_words:
+            pattern = classify_record.shown(own_words.key_from(kind.template, kind.forms[0].signature))
+        elif not pattern:
             pattern = cause or classify_record.shown(classify_record.exact(kind.forms[0].signature))
             cause = ""
-        elif FORM_PLACE in kind.forms[0].signature:
-            pattern = classify_record.shown(kind.template + classify_record.exact(kind.forms[0].signature))
         firing = Firing(time_ms, time_ms, {PATTERN: pattern, CAUSE: cause} if cause else {PATTERN: pattern})
         firings[kind.group].append(firing)

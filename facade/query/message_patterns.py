@@ -356,7 +356,7 @@ class _Example(NamedTuple):
         if category == "pattern":
             return title_of(template, self.text, self.error)
         if category == "exception" and self.listed and self.listed.error:
-            return classify_record.title_of_exception(self.listed.error.line, template)
+            return classify_record.title_of_exception(self.listed.error.line, template, example=self.words)
         return classify_record.shown(template)
 
     def headline(self, title: str) -> str | UnsetType:

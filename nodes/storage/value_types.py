@@ -22,7 +22,7 @@ ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
 EVERY_TOPIC = ("*",)  # as the topics of a read: all, also internal ones. No frame can have it.
 BEFORE_ARRIVALS = -(2**63)  # less than every arrival number; messages that come from the archive have negative ones
 AFTER_ARRIVALS = 2**63 - 1  # greater than every arrival number
-KIND_RULES = 4  # the version of the rules and the layout of stored kinds; `test_kind_rules.py` says when it must rise
+KIND_RULES = 5  # the version of the rules and the layout of stored kinds; `test_kind_rules.py` says when it must rise
 KEY_S = 86_400  # lifetime of an idempotency key: a day, as long as clients are likely to retry
 # Two messages with one key are one only if they arrived within this time, whenever a journal receives them. It is a
 # little less than the lifetime, because the clocks of facades differ.

@@ -237,6 +237,64 @@ def test_the_marks_known_kinds_and_bare_numbers_of_0_10_keep_their_meaning(host,
     assert 1 == host.reported("bare")
 
 
+def test_no_mark_hides_more_and_no_known_error_is_new_when_kinds_gain_and_lose_the_programs_own_words(host, tmp_path):
+    """Each service has another exception. The log loses the lines of two, so that only the rule remembers them."""
+    previous = checkout_of(RELEASES["0.11.0"], tmp_path)
+    widget, card = "cannot load the widget: ", "cannot connect to https://bank.example: "
+
+    def log(*services):
+        for service in services:
+            texts = [f"{words}{service.title()}Error: no reply" for words in ("", widget, card)]
+            fields = {"service": service, "level": "error"}
+            texts = texts[1:] if service.startswith("lost") else texts
+            host.call("POST", "/v1/messages", [{"msg": text, "fields": fields} for text in texts])
+
+    def ignore(service, details=""):
+        mark = {"kind": f"{service.title()}Error - no reply{details}", "service": service, "state": "ignored"}
+        host.call("POST", "/v1/marks?topic=default", mark)
+
+    def open_lines(service):
+        rows = host.call("GET", "/v1/patterns", q=f"@service={service}", by="kind", marks="open")["patterns"]
+        return [row["messages"] for row in rows]
+
+    def lose(service):
+        query = {"query": f"@service={service}"}
+        host.call("POST", "/v1/erasures", query | {"confirm": host.call("POST", "/v1/erasures", query)["confirmation"]})
+
+    def reported_until(word):
+        """Log a new error, and return the kinds that were reported since the last call, apart from that."""
+        host.call("POST", "/v1/messages", {"msg": f"the {word} has failed", "fields": {"level": "error"}})
+        wait_until(lambda: any(word in json.dumps(each) for each in host.notifications("new")))
+        kinds = {sent["values"]["record_kind"] for sent in host.notifications("new") if sent["id"] not in seen_ids}
+        seen_ids.update(sent["id"] for sent in host.notifications("new"))
+        return kinds - {f"the {word} has failed"}
+
+    seen_ids = set()
+    host.start(previous, "previous")
+    log("old", "bare", "widget", "lostbefore")
+    ignore("old")
+    host.call("PUT", "/v1/alerts/new", {"query": "level>=error", "new": "30d", "cooldown": "0s", "notify": ["ops"]})
+    assert set() == reported_until("printer")
+    lose("lostbefore")
+    assert 0 == host.running.stop()
+
+    host.start(ROOT, "upgraded")
+    log("old", "bare", "widget", "lostbefore", "lostafter")
+    new_kinds = reported_until("scanner")
+    assert 2 == len(new_kinds)
+    assert all(kind.startswith("LostafterError") for kind in new_kinds)
+    lose("lostafter")
+    ignore("bare")
+    ignore("widget", "; Logged as: cannot load the widget")
+    assert [[], [2, 2], [2, 2]] == [open_lines(service) for service in ("old", "bare", "widget")]
+    assert 0 == host.running.stop()
+
+    host.start(previous, "rolled-back")
+    assert [[], [6], [6]] == [open_lines(service) for service in ("old", "bare", "widget")]
+    log("old", "bare", "widget", "lostbefore", "lostafter")
+    assert set() == reported_until("plotter")
+
+
 def test_the_ca_and_the_open_invitations_of_the_previous_release_stay_valid(host, tmp_path):
     """Its codes admit a machine after the upgrade, except for a code that another machine had already used."""
     first_key, second_key = "a" * 32, "b" * 32  # Each machine draws such a key.

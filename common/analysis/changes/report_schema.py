@@ -146,7 +146,7 @@ def _title(finding: Deviation, example: Message | None) -> str:
     if classify_record.category_of(series.key) == "exception" and (
         cause := root_cause_exception.root_cause(example.msg, fields)
     ):
-        return classify_record.title_of_exception(cause.line, series.key)
+        return classify_record.title_of_exception(cause.line, series.key, example=example.msg)
 
     return _text_title(finding, series.key, example)
 

@@ -25,6 +25,7 @@ from common.error_tracking.marks.message_kind_hashes import (
     covering_hashes,
     value_hash_of,
 )
+from common.error_tracking.migrations import marks_on_words
 from common.query.error_tracking import classify_record
 from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.values.text_normalisation import folded
@@ -135,7 +136,7 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         """Check whether the mark leaves a kind alone, although its hash may cover that."""
         if self.corrections and HashedKinds(self.corrections.spared, frozenset({()})).covers(kind):
             return True
-        return bool(self.excepted and self.excepted.covers(kind))
+        return bool(self.excepted and marks_on_words.excepts(self.excepted, self.kind_hash, kind))
 
     def has_expired(self, now_ms: int) -> bool:
         """Check whether the mark's time has run out. An `until_ms` of 0 means that it never does."""

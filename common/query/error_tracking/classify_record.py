@@ -19,6 +19,8 @@ with its varying values masked, and similar forms may be merged into a template.
 The key of a Sentry event may end with a *quote*, between two AROUND_QUOTE. That is the end of its logged copy's kind,
 if the copy cannot have the event's own kind, as when Go logs an error without a trace. See `logged_copies.py`. A quote
 does not tell kinds apart, so pass a key through `listed` before you compare it or count by it.
+
+The key of an exception without a stack trace ends with the *words* that precede its name; see `own_words.py`.
 """
 
 import functools
@@ -33,6 +35,7 @@ from common.query.error_tracking import (
     exception_dimensions,
     http_requests,
     kind_details,
+    own_words,
     root_cause_exception,
     sender_templates,
     sentry_fields,
@@ -45,6 +48,7 @@ from common.query.error_tracking.exception_dimensions import (
     CACHED_FORMS,
     FORM_PLACE,
     ErrorFeatures,
+    OwnWords,
 )
 from common.query.error_tracking.exceptions import below_headings, remote_hosts, sentry_events, stable_message_parts
 from common.query.error_tracking.http_requests import ABSENT, Request
@@ -64,6 +68,7 @@ Category = Literal["exception", "request", "pattern"]
 
 _ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
 _SEPARATOR = lazy_regex(f"[{FORM_PLACE}{AROUND_QUOTE}]")
+_DIGITS = lazy_regex("[0-9]+")
 _CODE = lazy_regex(r" \(([^()]+)\)$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
 _WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # Go's generic types, such as `fmt.wrapError`
@@ -123,14 +128,15 @@ def _features_with_details(text: str, fields: Mapping[str, FieldValue], cause: R
         return features
 
     host = exception_dimensions.remote_host_of(text, fields, cause)
-    # A masked address tells nothing apart, so it is no detail.
-    host_detail = kind_details.detail("Host", "" if host == remote_hosts.NUMBERED else host)
+    host_detail = _host_detail(host)
     if not (cause and cause.type) or features.counts_text:
         below = below_headings.in_text(text) or below_headings.in_text(masking_for_patterns.error_of(fields))
         return features._replace(details=_cause_detail(below) + host_detail)
 
     below = below_headings.in_exception(cause.type, cause.message, cause.trace or text)
     if not cause.frame:
+        if not fingerprint and features.signature.startswith(cause.type):
+            features = _with_words(features, cause, has_host=bool(host))
         return features._replace(details=_cause_detail(below) + host_detail)
     # The stack of a Go error shows where it was reported, often in one place for all. Its text shows what has failed.
     if cause.language == "go" and cause.type != PANIC:
@@ -147,6 +153,20 @@ def _features_with_details(text: str, fields: Mapping[str, FieldValue], cause: R
     if surroundings.has_library_failed or cause.is_remote or _BUILT_IN_LIBRARY_ERROR.match(cause.type):
         details += kind_details.detail("Caller", surroundings.caller)
     return features._replace(details=details + host_detail)
+
+
+def _host_detail(host: str) -> str:
+    """A masked address tells nothing apart, so it is no detail."""
+    return kind_details.detail("Host", "" if host == remote_hosts.NUMBERED else host)
+
+
+def _with_words(features: ErrorFeatures, cause: RootCause, *, has_host: bool) -> ErrorFeatures:
+    """Add what precedes the name of an exception without a stack trace."""
+    if not cause.mention:
+        return features
+    host_detail = "" if has_host else _host_detail(exception_dimensions.host_beside(cause))
+    words = OwnWords(_form_of_words(cause.mention.before), cause.mention.follows_text, host_detail)
+    return features._replace(words=words, cause=cause.message if words.follow_text else features.cause)
 
 
 def _without_proper_names(context: str) -> str:
@@ -232,11 +252,16 @@ def _features_of_cause(text: str, fields: Mapping[str, FieldValue], cause: RootC
     )
 
 
-def title_of_exception(line: str, key: str, frame: str = "") -> str:
-    """Complete the printed line of an exception with the code and the details in its key that it does not show."""
-    base, details = kind_details.parsed(shown(key))
+def title_of_exception(line: str, key: str, frame: str = "", example: str = "") -> str:
+    """Complete the printed line of an exception with the code and the details in its key that it does not show.
+
+    The program's own words come first, as they were logged, and take their capitals from the text `example`.
+    """
+    base, details = kind_details.parsed(shown(key, example))
     code = _CODE.search(base)
     title = line + code[0] if code and code[1] not in line else line
+    if (words := details.pop("Logged as", ANY)) != ANY:
+        title = f"{words}: {title}"
     if frame:
         title += f" at {frame}"
     unseen = (label for label, value in details.items() if label != "Context" and value not in line)
@@ -263,8 +288,29 @@ def combined(features: ErrorFeatures, request: Request | None, form: str, error_
         quote = as_quoted(message_form)
         # A shorter text, such as "not found", also ends the lines of other errors.
         quote = quote + _details_after_form(features.details) if quote.count(" ") + 1 >= QUOTE_WORDS else ""
-    quoted_key = f"{key}{AROUND_QUOTE}{quote}{AROUND_QUOTE}"
-    return quoted_key if quote and len(quoted_key) <= COMPUTED_CHARACTERS else key  # A table would cut a longer one.
+    words = ""
+    if features.words and not _is_visitors_text(features, request, form):
+        words = _words_in_key(features.words, request, form, cause_form)
+    if not (quote or words):
+        return key
+    # A table would cut a longer key.
+    keys = f"{key}{AROUND_QUOTE}{quote}{AROUND_QUOTE}{words}", own_words.appended(key, words)
+    return next((longer for longer in keys if len(longer) <= COMPUTED_CHARACTERS), key)
+
+
+def _words_in_key(words: OwnWords, request: Request | None, form: str, message_form: str) -> str:
+    """Return the end of the key of an exception without a stack trace, or "" if nothing precedes its name."""
+    before = words.form
+    # A text says nothing if it only repeats the fields: the exception's message, the request, or all of them as JSON.
+    if words.follow_text and not form.startswith("{") and not (request and _text_adds_nothing(request, form)):
+        before = ": ".join(filter(None, [own_words.shortened(form.removesuffix(message_form)), before]))
+    pattern = own_words.shortened(_error_pattern(own_words.shortened(before)))
+    return (pattern or masking_for_patterns.VALUE) + words.host if pattern or words.host else ""
+
+
+def _is_visitors_text(features: ErrorFeatures, request: Request | None, form: str) -> bool:
+    """In an access log line, an exception without a trace is only a word in a visitor's URL."""
+    return request is not None and not features.has_trace and http_requests.is_access_line(form)
 
 
 def _details_after_form(details: str) -> str:
@@ -283,9 +329,7 @@ def _bare_key(features: ErrorFeatures, request: Request | None, form: str, error
     elif features.counts_text:
         error_form = error_form or cause_form
 
-    # In an access log line, an exception without a trace is only a word in a visitor's URL.
-    is_visitors_text = request is not None and not features.has_trace and http_requests.is_access_line(form)
-    if not features.counts_text and not is_visitors_text:
+    if not features.counts_text and not _is_visitors_text(features, request, form):
         return _key_of_exception(features, cause_form)
     if request and _text_adds_nothing(request, form):
         if not http_requests.names_cause(error_form):
@@ -320,7 +364,9 @@ def exact(kind: str) -> str:
 
 def listed(key: str) -> str:
     """Reduce a key to its `@record(kind)`, by dropping the quote and the details for rules."""
-    key, _, _ = key.partition(AROUND_QUOTE)
+    if AROUND_QUOTE in key:
+        whole, words = own_words.split(key)
+        return own_words.appended(listed(whole), words)
     form, _, signature = key.partition(BEFORE_SIGNATURE)
     if FORM_PLACE in signature:
         return key
@@ -331,16 +377,20 @@ def listed(key: str) -> str:
 
 def keys_listed_as(key: str) -> list[str]:
     """Undo `listed` for an exception: return the keys with which a rule may know it, in which its names are marked."""
-    base, details = kind_details.split(key)
+    whole, words = own_words.split(key)
+    base, details = kind_details.split(whole)
     place, separator, names = base.partition(": ")
     if not (separator and key.startswith(BEFORE_SIGNATURE)):
         return [key]
     with_names = f"{place}{separator}{BEFORE_NAMES}{names}{details}"
-    return [key, with_names, with_names + AFTER_DOUBTFUL_NAME]
+    return [own_words.appended(spelling, words) for spelling in (whole, with_names, with_names + AFTER_DOUBTFUL_NAME)]
 
 
 def spelled(key: str) -> str:
     """The value of `@record(kind)` for a key, or for a template of keys."""
+    if AROUND_QUOTE in key:
+        whole, words = own_words.split(key)
+        return spelled(whole) + (words and kind_details.BEFORE_WORDS + masking_for_patterns.spelled(words))
     form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
     return _joined(kind, masking_for_patterns.spelled(form))
 
@@ -354,10 +404,10 @@ def as_quoted(key: str) -> str:
     """Spell a listed key for a comparison with quotes.
 
     More is masked in a text that reports an error. A logger's prefix such as `ERROR` may be the only sign of that, and
-    an event lacks it. So both are masked as errors here.
+    an event lacks it. So both are masked as errors here. A quote does not have the program's own words.
     """
     if BEFORE_SIGNATURE in key:
-        return spelled(key)
+        return spelled(own_words.split(key)[0])
     form, details = kind_details.split(key)
     return spelled(_error_pattern(form) + details)
 
@@ -369,6 +419,10 @@ def without_code(kind: str) -> str:
 
 def shown(key: str, example: str = "") -> str:
     """A key for people; see `masking_for_patterns.shown`."""
+    whole, words = own_words.split(key)
+    if words:
+        form, host = kind_details.split(words)
+        return shown(whole, example) + kind_details.BEFORE_WORDS + masking_for_patterns.shown(form, example) + host
     form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
     return _joined(kind, masking_for_patterns.shown(form, example) if form else "")
 
@@ -400,6 +454,14 @@ def _error_pattern(form: str) -> str:
 
 def _form_of(text: str) -> str:
     return masking_for_patterns.form_of(text) if text else ""
+
+
+def _form_of_words(text: str) -> str:
+    """Like `_form_of`, but quick for the many texts that differ only in their times and numbers."""
+    return _cached_form(_DIGITS.sub(masking_for_patterns.VALUE, text))
+
+
+_cached_form = functools.lru_cache(CACHED_FORMS // 4)(_form_of)  # A text has up to 2,000 characters.
 
 
 def _text_adds_nothing(request: Request, form: str) -> bool:

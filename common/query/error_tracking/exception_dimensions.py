@@ -47,6 +47,20 @@ _MISSING_OBJECT = ("Cannot read properties", "Cannot set properties")
 _TROUBLE = lazy_regex(stable_message_parts.TROUBLE)
 
 
+class OwnWords(NamedTuple):
+    """What precedes an exception without a stack trace; see `own_words.py`.
+
+    Attributes:
+        form: that of the words in the text or the field that names the exception.
+        follow_text: the form of the record's text precedes them.
+        host: the detail for a host that only the whole text names, or "".
+    """
+
+    form: str
+    follow_text: bool
+    host: str
+
+
 class ErrorFeatures(NamedTuple):
     """What the error in a message adds to its kind.
 
@@ -68,6 +82,7 @@ class ErrorFeatures(NamedTuple):
     is_quoted: bool = False
     copy: "ErrorFeatures | None" = None
     details: str = ""
+    words: OwnWords | None = None
 
     @property
     def exact_text(self) -> str:
@@ -81,7 +96,7 @@ def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str 
         return as_text(fields[dimension])
     cause = root_cause_exception.root_cause(text, fields)
     if dimension == REMOTE_HOST:
-        return remote_host_of(text, fields, cause) or None
+        return remote_host_of(text, fields, cause) or host_beside(cause) or None
     return (getattr(cause, ERROR_PARTS[dimension]) or None) if cause else None
 
 
@@ -92,6 +107,11 @@ def remote_host_of(text: str, fields: Mapping[str, FieldValue], cause: root_caus
     if cause and cause.frame and cause.language != "go":
         return ""
     return remote_hosts.in_plain_error(masking_for_patterns.error_of(fields)) or remote_hosts.in_plain_error(text)
+
+
+def host_beside(cause: root_cause_exception.RootCause | None) -> str:
+    """Return the masked host in the whole text that names an exception without a stack trace, or ""."""
+    return remote_hosts.in_whole_text(cause.mention.source) if cause and cause.mention else ""
 
 
 def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:

@@ -11,11 +11,12 @@ from typing import Literal, get_args
 
 from common.text.lazy_regex import lazy_regex
 
-Label = Literal["Folder", "Cause", "Context", "Caller", "Host"]
+Label = Literal["Folder", "Cause", "Context", "Caller", "Host", "Logged as"]
 
 VALUE_CHARACTERS = 100
 # Precedes each detail. It is also valid for RE2.
 SEPARATOR = f"; (?:{'|'.join(get_args(Label))}): "
+BEFORE_WORDS = "; Logged as: "  # See `own_words.py`.
 
 ALL_PARTS = "; *"  # After a kind, it names all kinds that descend from that one, but not the kind itself.
 

@@ -33,6 +33,7 @@ from common.query.error_tracking.exceptions.identifying_stack_frame import inner
 from common.text.lazy_regex import lazy_regex
 
 CAUSE_CHARACTERS = 300
+MENTION_CHARACTERS = 2_000
 ERROR_FIELDS = ("error", "err", "error.message", "err.message", "exception.message")  # the first that exists counts
 # A prefilter for texts that may mention an exception. It is also valid for RE2. It must match equally in a lower-case
 # text and in the index's normalised text, where hexadecimal digits become 0, so that "2error" reads "0rror".
@@ -54,6 +55,20 @@ _NESTED_MESSAGE_FIELDS = tuple(f".{name}" for name in _MESSAGE_FIELDS)  # as in 
 _PARSER_ERRORS = ("SyntaxError", "JSONDecodeError", "JsonParseException", "JsonReaderException", "ParserError")
 
 
+class Mention(NamedTuple):
+    """Where a record names an exception that has no stack trace.
+
+    Attributes:
+        source: the start of the text or the field that has its name, or "" if only a field such as `err.type` has.
+        before: the part of `source` that precedes the name.
+        follows_text: the name is not in the record's text, so all of that precedes it too.
+    """
+
+    source: str
+    before: str
+    follows_text: bool
+
+
 class RootCause(NamedTuple):
     """The exception behind an error. It has a type or a frame, and any other part may be empty.
 
@@ -69,6 +84,7 @@ class RootCause(NamedTuple):
         containers: the dictionaries in the source line of a KeyError whose key is computed, such as `rates[]`.
         grouped_as: the same exception in the words that decide its kind, if these differ, as between browsers.
         frames: the frames of all exceptions; see `Raised`.
+        mention: None if the exception has a stack trace, or was sent by an SDK.
     """
 
     type: str
@@ -85,6 +101,7 @@ class RootCause(NamedTuple):
     containers: str = ""
     grouped_as: "RootCause | None" = None
     frames: tuple[Frame, ...] = ()
+    mention: Mention | None = None
 
     @property
     def surroundings(self) -> calling_frames.Surroundings:
@@ -187,11 +204,13 @@ def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
 
     # If the traces lack a type or a message, look for an exception in dedicated fields or named in a text. Failing
     # that, frames alone still count, with the message of a field such as `error`.
+    mention = None
     if not (root.type and root.line):
         named = from_fields.declared_in(values) or next(filter(None, map(printed.mentioned_in, texts)), None)
         if named:
             root = named._replace(type=root.type or named.type)
             exceptions.insert(0, named)
+            mention = None if traces else _mention_of(named, texts, has_text=bool(text))
         elif not any(raised.frames for raised in exceptions):
             return None
         elif not root.line:
@@ -208,7 +227,18 @@ def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
     cause = RootCause(
         name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library
     )
-    return _with_grouping(cause._replace(frames=tuple(call for raised in exceptions for call in raised.frames)))
+    frames = tuple(call for raised in exceptions for call in raised.frames)
+    return _with_grouping(cause._replace(frames=frames, mention=mention))
+
+
+def _mention_of(named: Raised, texts: list[str], *, has_text: bool) -> Mention:
+    """Find an exception in the first of `texts` that names it. With `has_text`, they begin with the record's text."""
+    for index, text in enumerate(texts):
+        source = as_unicode(text[:MENTION_CHARACTERS])
+        for name in (named.line, named.type):  # The type alone may also stand earlier, as a part of another name.
+            if name and name in source:
+                return Mention(source, source.partition(name)[0], follows_text=index > 0 or not has_text)
+    return Mention("", "", follows_text=True)
 
 
 def _with_grouping(cause: RootCause) -> RootCause:

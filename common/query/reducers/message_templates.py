@@ -7,6 +7,7 @@ Forms with the same punctuation are divided by the word that varies least, again
 only in a few words that vary much. Any two templates differ in a word at which they were divided, so no form fits both.
 """
 
+import math
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -23,6 +24,7 @@ OPEN_VALUES = 10  # If this many earlier forms fit a template, a further one is 
 USUAL_GROWTH = 2  # It is reported anyway if it is more than this many times as frequent as each of the earlier ones.
 
 Paced = Callable[[Iterable[Any]], Iterable[Any]]  # lets other work run between items
+Merge = Callable[[Iterable[str], Paced], Iterator[tuple[str, list[str]]]]  # works like `merged`
 
 _TROUBLE = re.compile(TROUBLE)
 
@@ -57,7 +59,12 @@ def punctuation(form: str) -> str:
 
 
 def merged(
-    forms: Iterable[str], paced: Paced = iter, *, fewest: int = FEWEST_VALUES, fixed_share: float = FIXED_SHARE
+    forms: Iterable[str],
+    paced: Paced = iter,
+    *,
+    fewest: int = FEWEST_VALUES,
+    fixed_share: float = FIXED_SHARE,
+    plenty: float = math.inf,
 ) -> Iterator[tuple[str, list[str]]]:
     """Merge similar forms (messages with masked values) into templates, and yield each with the forms that fit it.
 
@@ -69,6 +76,7 @@ def merged(
         paced: wraps each long loop.
         fewest: a place counts as variable if it has at least this many different words.
         fixed_share: at least this share of a template's words must not vary.
+        plenty: that share is not required if each varying place has at least this many different words.
     """
     by_punctuation = defaultdict(list)
     for form in paced(forms):
@@ -88,7 +96,8 @@ def merged(
             example = group[0]
             fixed_words = sum(word != VALUE for place, word in enumerate(words[example]) if place not in varying)
             has_enough_fixed = fixed_words >= fixed_share * (fixed_words + len(varying))
-            if has_enough_fixed and all(variation.is_variable for variation in varying.values()):
+            has_plenty = all(variation.different_words >= plenty for variation in varying.values())
+            if (has_enough_fixed or has_plenty) and all(variation.is_variable for variation in varying.values()):
                 yield _with_wildcards(example, varying), group
                 continue
 
@@ -136,7 +145,7 @@ def _is_variable(words: set[str], fewest: int) -> bool:
 
 
 def new_among(
-    recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Paced = iter
+    recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Paced = iter, merge: Merge = merged
 ) -> Iterator[tuple[str, list[str]]]:
     """Yield a template for each new kind of message among the `recent` forms, with all recent forms that fit it.
 
@@ -146,7 +155,7 @@ def new_among(
     like "failed".
     """
     all_forms = [*recent, *(form for form in earlier if form not in recent)]
-    for template, members in merged(all_forms, paced):
+    for template, members in merge(all_forms, paced):
         seen_earlier = [earlier[form] for form in members if form in earlier]
         if not seen_earlier:
             yield template, members

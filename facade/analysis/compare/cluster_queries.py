@@ -25,7 +25,7 @@ from common.errors import UnavailableError
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.protocol.search import NO_SEARCH, Search
 from common.query.conditions.condition_tree import EVERYTHING, Builtin, terms
-from common.query.error_tracking import classify_record
+from common.query.error_tracking import classify_record, own_words
 from common.query.error_tracking.exception_dimensions import AROUND_QUOTE
 from common.query.grouping.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
 from common.query.grouping.time_buckets import ALL_MS, SHORTEST_COUNTED_MS
@@ -483,4 +483,6 @@ def _counts(cells: Sequence[float]) -> MatchCounts:
 
 def _has_whole_kind(sampled_key: str) -> bool:
     """Check that sampling has not truncated a key, except in its quote, which no label needs."""
-    return len(sampled_key) < SAMPLED_CHARACTERS or AROUND_QUOTE in sampled_key
+    return len(sampled_key) < SAMPLED_CHARACTERS or (
+        AROUND_QUOTE in sampled_key and not own_words.split(sampled_key)[1]
+    )

@@ -132,7 +132,7 @@ def title_of(message: Message, kind: str) -> str:
 
     category = classify_record.category_of(key)
     if category == "exception" and cause:
-        return classify_record.title_of_exception(cause.line, key, cause.frame)
+        return classify_record.title_of_exception(cause.line, key, cause.frame, message.msg)
 
     is_plain_text = category == "pattern"
     # A Sentry event with a custom fingerprint and no exception is also best described by its text.

@@ -29,11 +29,13 @@ from common.error_tracking.marks.search_conditions import (
     names_environment,
     narrowed_search,
 )
+from common.error_tracking.migrations import marks_on_words
 from common.errors import QueryError, RequestError
 from common.protocol.search import NO_SEARCH, Search
 from common.query.conditions.condition_tree import Condition
 from common.query.error_tracking import kind_details
 from common.query.error_tracking.http_requests import Request
+from common.query.error_tracking.own_words import may_have_words
 from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.protocol.search import encoded_search
 from common.query.syntax.parser import parse
@@ -94,7 +96,7 @@ def _narrowed(
     if HashedKinds.of(body.excepted).covers(body.kind):
         raise RequestError("except covers the kind itself, so the mark would apply to nothing")
     body, unrestricted_marks = _sparing_parts(body, unrestricted_marks, reader)
-    marks = _with_exceptions(unrestricted_marks, body.excepted)
+    marks = _with_exceptions(unrestricted_marks, body.kind, body.excepted)
     limit_values: LimitValues = tuple((body.only or {}).items())
     if query is None and not body.next_release:
         marks = _for_each_limit(_with_environment(marks, body.environment), limit_values)
@@ -199,6 +201,8 @@ def _sparing_parts(
     is_own = [fits_itself(lines.kind, body.kind) for lines in all_lines]
     if any(is_own):
         body = replace(body, excepted=(*body.excepted, body.kind + kind_details.ALL_PARTS))
+    if body.kind + kind_details.ALL_PARTS in body.excepted and any(may_have_words(lines.key) for lines in all_lines):
+        body = replace(body, excepted=(*body.excepted, body.kind))  # See `marks_on_words.py`.
     spares_parts = any(is_own) and not all(is_own)
     return body, [replace(mark, spares_parts=spares_parts) for mark in marks]
 
@@ -240,15 +244,15 @@ def _excepting_unmatched_kinds(
     matched_kinds = {body.kind, *(lines.kind for lines in query_matches)}
     # An exception for a kind would also take away its parts.
     unmatched_kinds = covered_kinds.difference(*map(kind_details.lineage, matched_kinds))
-    requested_kinds = set(body.excepted) - {body.kind + kind_details.ALL_PARTS}
+    requested_kinds = set(body.excepted) - {body.kind, body.kind + kind_details.ALL_PARTS}
     if len(unmatched_kinds | requested_kinds) > MOST_EXCEPTIONS:
         return marks
-    return _with_exceptions(marks, [*body.excepted, *unmatched_kinds])
+    return _with_exceptions(marks, body.kind, [*body.excepted, *unmatched_kinds])
 
 
-def _with_exceptions(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:
+def _with_exceptions(marks: Iterable[StoredMark], own_kind: str, kinds: Sequence[str]) -> list[StoredMark]:
     """Return copies of `marks` that do not apply to `kinds`. These replace any earlier `excepted` kinds."""
-    excepted = HashedKinds.of(kinds) if kinds else None
+    excepted = marks_on_words.stored_exceptions(own_kind, kinds) if kinds else None
     names_parts = any(map(kind_details.ancestors, kinds))
     return [replace(mark, excepted=excepted, spares_parts=mark.spares_parts or names_parts) for mark in marks]
 

@@ -161,6 +161,7 @@ class StoredKinds(Struct, omit_defaults=True):
         unnamed, unnamed_kinds: the matches of the new kinds that the next summary only counts, and their number.
         before_edit_ms: like `last_ms`, for the forms that the rule knew before an edit, and that the log has lost.
         crowded_out: if `last_ms` is complete except for some senders, their digests.
+        own_ms: the times, or 0, that replace some of `last_ms`; see `migrations/wordless_digests.py`.
     """
 
     last_ms: dict[str, int] = {}
@@ -169,6 +170,7 @@ class StoredKinds(Struct, omit_defaults=True):
     unnamed_kinds: int = 0
     before_edit_ms: dict[str, int] = {}
     crowded_out: tuple[str, ...] = ()
+    own_ms: dict[str, int] = {}
 
 
 class StoredRegressions(Struct, omit_defaults=True):

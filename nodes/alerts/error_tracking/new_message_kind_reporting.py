@@ -9,6 +9,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from common.alerts.notifications import FLOOD_KINDS
 from common.error_tracking.known_kinds import GroupForm, MessageKind
+from common.error_tracking.merging_similar_kinds import merged_forms
+from common.query.error_tracking.own_words import AFTER_MESSAGE
 from common.query.reducers import message_templates
 from common.query.values import masking_for_patterns
 
@@ -113,7 +115,7 @@ def _variants(keys: Iterable[GroupForm]) -> Iterator[tuple[str, Collection[Group
     for key in keys:
         forms_by_scope[key.scope, _fixed_share(key.form)].append(key.form)
     for ((group, signature), share), forms in forms_by_scope.items():
-        for template, members in message_templates.merged(forms, fewest=REPORTED_VARIANTS + 1, fixed_share=share):
+        for template, members in merged_forms(forms, fewest=REPORTED_VARIANTS + 1, fixed_share=share):
             yield template, [GroupForm(group, form, signature) for form in members]
 
 
@@ -143,4 +145,5 @@ def _fingerprints(key: GroupForm) -> set[int]:
 
 
 def _words(form: str) -> list[str]:
-    return [word for word in masking_for_patterns.split(form)[1::2] if word != masking_for_patterns.VALUE]
+    words = masking_for_patterns.split(form.replace(AFTER_MESSAGE, " "))[1::2]
+    return [word for word in words if word != masking_for_patterns.VALUE]

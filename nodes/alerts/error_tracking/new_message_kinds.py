@@ -56,7 +56,7 @@ from common.errors import CostlyQueryError, TableLimitError
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message
 from common.query.conditions.message_matching import DecodedMessage
-from common.query.error_tracking import classify_record
+from common.query.error_tracking import classify_record, own_words
 from common.query.error_tracking.root_cause_exception import root_cause
 from common.query.grouping.group_by_dimensions import DIMENSIONS
 from common.query.reducers import message_templates
@@ -81,6 +81,7 @@ from nodes.alerts.error_tracking.new_message_kind_reporting import RecentReports
 from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch
 from nodes.alerts.error_tracking.seen_message_kinds import KindMemory, form_of
 from nodes.alerts.migrations.known_texts import lost_text_of
+from nodes.alerts.migrations.wordless_digests import WordlessDigests
 
 NAMED_KINDS = 200  # limit on the kinds that one summary names; it counts the others
 CANDIDATES = 2_000  # limit on the forms that wait; further kinds are only counted
@@ -107,7 +108,8 @@ class NewKinds(Condition):
         is_same_release = state.release == VERSION
         has_all_digests = stored.is_complete and is_same_release
         self._crowded_out = stored.crowded_out if is_same_release and not stored.before_edit_ms else ()
-        self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests, by=rule.by)
+        self._wordless = WordlessDigests(stored)
+        self._known = KindMemory(rule.new_ms, self._wordless.own_digests, has_all_digests=has_all_digests, by=rule.by)
         self._known.before_edit_ms = dict(stored.before_edit_ms)
         self._kind_detector = NewRequests(self._known)  # has special rules for HTTP requests
         self._history = PastForms(self._oldest_ms, self.state.checked_ms)
@@ -369,6 +371,7 @@ class NewKinds(Condition):
         kinds.before_edit_ms = dict(known.before_edit_ms)
         if self._history.is_read and not known.fits_in_state:
             kinds.crowded_out = known.crowded_out()
+        self._wordless.add_to(kinds, known.wordless_digests(), self._oldest_ms)
         return replace(self.whole_state(), kinds=kinds)
 
     @property
@@ -755,8 +758,8 @@ def _with_record_kind(texts: dict[str, str], kind: MessageKind, example_text: st
     For example, a failing request gets `GET /cart 500` as both RECORD_KIND and PATTERN, and loses its CAUSE and FRAME.
     """
     # The template of requests already is a whole key. Any other is only a form, which is empty for most exceptions.
-    signature = "" if classify_record.request_of(kind.template) else classify_record.exact(kind.forms[0].signature)
-    kind_id = classify_record.listed(kind.template + signature)
+    signature = "" if classify_record.request_of(kind.template) else kind.forms[0].signature
+    kind_id = classify_record.listed(own_words.key_from(kind.template, signature))
     texts = texts | {RECORD_KIND: classify_record.spelled(kind_id)}
     match classify_record.category_of(kind_id):
         case "request":
@@ -764,7 +767,7 @@ def _with_record_kind(texts: dict[str, str], kind: MessageKind, example_text: st
         case "pattern":
             texts[PATTERN] = classify_record.shown(kind_id, example_text)
         case "exception" if CAUSE in texts:
-            texts[CAUSE] = classify_record.title_of_exception(texts[CAUSE], kind_id)
+            texts[CAUSE] = classify_record.title_of_exception(texts[CAUSE], kind_id, example=example_text)
     return texts
 
 

@@ -67,6 +67,8 @@ class KindMemory(KnownKinds):
         The stored state has only the digest of each form, with the time of its last message. So a form that the rule
         knew before a restart or an edit can be added only once its text turns up again.
         """
+        if whole := key.without_words:
+            self.recognise(whole)
         # The digests from before an edit count only once the history has been read, because the log knows better.
         if self.trusts_before_edit:
             for old_digest in self._digests_before_edit(key):
@@ -169,6 +171,10 @@ class KindMemory(KnownKinds):
         """
         kept, _ = self._divide_for_state()
         return {key if isinstance(key, str) else digest(key): last_ms for key, last_ms in kept}
+
+    def wordless_digests(self) -> dict[str, int]:
+        """Like `digests`, for the known exceptions with a program's own words, but without those words."""
+        return {digest(whole): self.last_ms[latest] for whole, latest in self._latest_words.items()}
 
     def crowded_out(self) -> tuple[str, ...]:
         """Return a hash of each sender that has forms missing from `digests()`, or () if there are too many senders."""

@@ -66,6 +66,12 @@ def in_exceptions(line: str, trace: str) -> str:
     return max(hosts, default="")
 
 
+def in_whole_text(text: str) -> str:
+    """Return the masked host anywhere in a text that names an exception, if it tells of the network; or ""."""
+    match = _HOST.search(text) if _NETWORK.search(text.lower()) else None
+    return _masked(match[match.lastindex or 0]) if match else ""
+
+
 def in_plain_error(text: str) -> str:
     """Return the masked host in an error that Go has logged as text, such as `Get "http://bank/pay": EOF`; or ""."""
     call = _GO_CALL.search(text, 0, LINE_CHARACTERS) if '"http' in text or "tcp: lookup " in text else None

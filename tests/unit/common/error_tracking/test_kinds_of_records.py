@@ -53,7 +53,7 @@ def rows(counts):
         (f"Error: failed with status code 502 twice{FRAME}", {}, "Error at a.js:pay: failed (502)"),
         ("failed", {"stderr": "x", "errors": "y"}, "failed"),
         ("failed", {"error.type": "*errors.errorString", "error.message": "no disk"}, "failed: no disk"),
-        ("failed", {"error.type": "*fs.PathError"}, "*fs.PathError - no message"),
+        ("failed", {"error.type": "*fs.PathError"}, "*fs.PathError - no message; Logged as: failed"),
         ("done", REQUEST | {"error": "no disk"}, "done: no disk"),
         (ACCESS, REQUEST, "GET /cart/* 500"),
         (ACCESS, {"status": 400, "method": "GET"}, "- - 400"),
@@ -132,7 +132,7 @@ def test_values_in_an_error_make_no_further_kind(text, values, kinds):
     [
         ("Error: x\n    at {} (/a.js:1:2)", 1, 2),
         ("{} failed\nError: x" + FRAME, 2, 1),
-        ("{} failed: OSError: x", 2, 1),
+        ("{} failed: OSError: x", 2, 2),
         ("OSError: no {}", 2, 2),
         ('OSError: cannot open "{}"', 2, 1),
         ('cannot open "{}"', 2, 1),

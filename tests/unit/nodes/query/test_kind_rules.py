@@ -17,7 +17,7 @@ SOURCES = {
     ),
     "common/query/error_tracking": (
         "root_cause_exception exceptions/* exception_dimensions classify_record http_requests sender_templates"
-        " kind_details"
+        " kind_details own_words"
     ),
     "common/analysis/changes": "duration_field_names",
     "nodes/query/evaluation/error_tracking": "message_kinds error_dimensions",
@@ -25,7 +25,7 @@ SOURCES = {
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (4, 6, "2a370ad021a5426f")
+RECORDED = (5, 6, "ae23965adab78ee4")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."
