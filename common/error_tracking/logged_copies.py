@@ -7,6 +7,7 @@ lacks from that event. Any other line counts alone. A line never follows an even
 Some copies cannot have their event's kind: the line lacks the logger's template or Go's stack trace, or it has a prefix
 such as `ERROR shop.sync`. Such an event has a *quote*, which usually is the pattern of its message. A line whose kind
 ends with that follows the event in the same way, and takes its kind too. `copy_kinds.py` says how the two may differ.
+An exception without a stack trace needs no quote, but the program's own words must fit; see `own_words.py`.
 
 A server's access line, of a kind such as `POST /cart/* 500`, shares only the request with its event. That is weaker
 evidence, so these lines follow only all together: each burst of them must have exactly as many events with that method
@@ -99,7 +100,7 @@ def follow_events(
     known_events = [row for row in itertools.chain(occurrences, other_events) if row.is_event]
     occurrences, access_lines = yield from _follow_requests(occurrences, known_events, limits)
     quotes = _quotes_in(occurrences, [row for row in known_events if row.quote])
-    quotes |= _same_exceptions(occurrences, known_events)
+    quotes |= _same_exceptions(((lines.scope, lines.key) for lines in occurrences), known_events)
     wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
     wanted = [lines for lines in wanted if not lines.is_event]
     if not wanted:
@@ -268,11 +269,12 @@ class _Events:
     ) -> None:
         self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
         self._longest_ms = Counter[_Error]()
+        rows = sorted(rows, key=_first_ms)
         keys_by_quote = defaultdict[_Error, list[str]](list)
-        for (scope, key), fitting in quotes.items():
+        for (scope, key), fitting in {**quotes, **_same_exceptions(self._rows, rows)}.items():
             for quote in fitting:
                 keys_by_quote[scope, quote].append(key)
-        for row in sorted(rows, key=_first_ms):
+        for row in rows:
             for key in {
                 row.key,
                 *(key for name in (row.quote, row.key) for key in keys_by_quote.get((row.scope, name), ())),
@@ -369,7 +371,7 @@ def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]
     return found
 
 
-def _same_exceptions(occurrences: Iterable[Occurrences], events: Iterable[Occurrences]) -> dict[_Error, list[str]]:
+def _same_exceptions(errors: Iterable[_Error], events: Iterable[Occurrences]) -> dict[_Error, list[str]]:
     """Like `_quotes_in`, but with the keys of the events that differ only in the program's own words."""
     keys_by_scope = defaultdict[MarkScope, set[str]](set)
     for scope, key in {(row.scope, row.key) for row in events}:
@@ -379,8 +381,12 @@ def _same_exceptions(occurrences: Iterable[Occurrences], events: Iterable[Occurr
         return {}
     finders = {scope: own_words.EventsByWords(sorted(keys)) for scope, keys in keys_by_scope.items()}
     found = {}
-    for scope, key in {(lines.scope, lines.key) for lines in occurrences if lines.scope in finders}:
-        if key not in keys_by_scope[scope] and (fitting := finders[scope].fitting(key)) is not None:
+    for scope, key in set(errors):
+        if (
+            scope in finders
+            and key not in keys_by_scope[scope]
+            and (fitting := finders[scope].fitting(key)) is not None
+        ):
             found[scope, key] = fitting
     return found
 
@@ -426,7 +432,7 @@ def _batches(runs: list[list[Occurrences]], doubtful: set[Occurrences]) -> list[
 
 def condition_for(rows: Iterable[Occurrences]) -> Condition:
     """Select at least the lines of these rows, and their events."""
-    errors = {(lines.key, lines.scope.service) for lines in rows}
+    errors = {(own_words.split(lines.key)[0], lines.scope.service) for lines in rows}
     if len(errors) > NAMED_KINDS:
         return in_services({service for _, service in errors})
     return Or(tuple(error_condition(classify_record.spelled(key), service) for key, service in errors))

@@ -110,3 +110,11 @@ def test_a_copy_with_words_joins_an_event_without_any(shop, reason):
     shop.log(-4.5, f"{CARD}: {reason}")
 
     assert [*shop.counts().values()] == [2]
+
+
+def test_a_copy_has_the_environment_of_an_event_that_the_search_does_not_match(shop):
+    shop.send(-5, environment="staging", text=f"{CARD}: {REFUSED}", **{names.PLATFORM: "java"})
+    shop.log(-4.5, f"shop.billing {CARD}: {REFUSED}")
+    shop.mark("ignored", KIND, environment="staging")
+
+    assert shop.counts("hidden", q="billing") == {part(CARD): 1}
