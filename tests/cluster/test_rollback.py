@@ -262,12 +262,14 @@ def test_no_mark_hides_more_and_no_known_error_is_new_when_kinds_gain_and_lose_t
         host.call("POST", "/v1/erasures", query | {"confirm": host.call("POST", "/v1/erasures", query)["confirmation"]})
 
     def reported_until(word):
-        """Log a new error, and return the kinds that were reported since the last call, apart from that."""
-        host.call("POST", "/v1/messages", {"msg": f"the {word} has failed", "fields": {"level": "error"}})
-        wait_until(lambda: any(word in json.dumps(each) for each in host.notifications("new")))
+        """Return the kinds that were reported since the last call, apart from two new errors that this call logs."""
+        texts = {word, f"no {word}"}  # The second is reported after all that was reported together with the first.
+        for text in texts:
+            host.call("POST", "/v1/messages", {"msg": text, "fields": {"level": "error"}})
+            wait_until(lambda: any(text == sent["values"]["record_kind"] for sent in host.notifications("new")))  # noqa: B023
         kinds = {sent["values"]["record_kind"] for sent in host.notifications("new") if sent["id"] not in seen_ids}
         seen_ids.update(sent["id"] for sent in host.notifications("new"))
-        return kinds - {f"the {word} has failed"}
+        return kinds - texts
 
     seen_ids = set()
     host.start(previous, "previous")
