@@ -232,7 +232,7 @@ def ship_incident(shipper, start_s):
         times = [start_s + second for second in seconds]
         shipper.ship(shipper.records(times, service="api", log="paid", took_ms=took_ms))
         shipper.ship(shipper.records(times, service="web", log=f"sent in {took_ms} ms"))
-    for text in ("cannot pay: KeyError: 'total'", "PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9"):
+    for text in ("ERROR KeyError: 'total'", "PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9"):
         shipper.ship(shipper.records([start_s + 1_800], service="shop", log=text, level="error"))
 
 
