@@ -17,7 +17,7 @@ from facade.error_tracking.marks import handlers
 from facade.error_tracking.migrations.corrected_kinds import CorrectedKinds
 from facade.error_tracking.migrations.mark_conversion import convert_marks
 
-DOWN = "cannot pay: java.lang.IllegalStateException: payment provider is down"
+DOWN = "ERROR java.lang.IllegalStateException: payment provider is down"
 CLICK = "java.lang.IllegalStateException: backdrop click"
 YII = (
     "[error][yii\\base\\ErrorException:2] yii\\base\\ErrorException: A non-numeric value in /srv/Cart.php:21\n"
@@ -58,7 +58,7 @@ CASES = [
         "FetchError - connect econnrefused (ECONNREFUSED)",
         "FetchError (ECONNREFUSED)",
     ),
-    ("failed", {"err.type": "Gone"}, "Gone - no message", "Gone"),
+    ("ERROR", {"err.type": "Gone"}, "Gone - no message", "Gone"),
     ("KeyError: 'total'", {}, "KeyError: total", "KeyError: total"),
     ("cannot sync the group Night Shift", SYNC, "cannot sync the group <#>", "cannot sync the group night shift"),
     ("cannot sync the group a: timed out", SYNC, *["cannot sync the group a: timed out"] * 2),
