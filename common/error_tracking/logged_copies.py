@@ -8,6 +8,7 @@ It takes no route or host in this way; `messages_of_one_failure.py` decides that
 Some copies cannot have their event's kind: the line lacks the logger's template or Go's stack trace, or it has a prefix
 such as `ERROR shop.sync`. Such an event has a *quote*, which usually is the pattern of its message. A line whose kind
 ends with that follows the event in the same way, and takes its kind too. `copy_kinds.py` says how the two may differ.
+An exception without a stack trace needs no quote, but the program's own words must fit; see `own_words.py`.
 
 A server's access line, of a kind such as `POST /cart/* 500`, shares only the request with its event. That is weaker
 evidence, so these lines follow only all together: each burst of them must have exactly as many events with that method
@@ -31,7 +32,14 @@ from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
 from common.protocol.search import Search
 from common.query.conditions.condition_tree import Condition, Or
-from common.query.error_tracking import classify_record, copy_kinds, http_requests, kind_details, sentry_fields
+from common.query.error_tracking import (
+    classify_record,
+    copy_kinds,
+    http_requests,
+    kind_details,
+    own_words,
+    sentry_fields,
+)
 from common.query.grouping.group_by_dimensions import STATUS
 from common.query.pipelines.expressions import Dimension, Value
 from common.query.protocol.search import encoded_search
@@ -41,7 +49,6 @@ from common.text.lazy_regex import lazy_regex
 
 WINDOW_MS = 120_000  # The time of a line may be that of its collection, which can lag behind.
 TIE_MS = 10_000  # Events whose distances from some lines differ by less than this share those lines.
-PREFIX_ENDS = " :|]"  # A logger's prefix ends with one of these.
 NAMED_KINDS = 20  # A query for more kinds than this names only their services.
 MOST_KINDS_PER_QUOTE = 50  # A quote of more kinds identifies none, and pairing them would take quadratic time.
 MOST_SPANS = 4  # More ranges of time than this are read as one.
@@ -101,6 +108,7 @@ def follow_events(
     known_events = [row for row in itertools.chain(occurrences, other_events) if row.is_event]
     occurrences, access_lines = yield from _follow_requests(occurrences, known_events)
     quotes = _quotes_in(occurrences, [row for row in known_events if row.quote])
+    quotes |= _same_exceptions(((lines.scope, lines.key) for lines in occurrences), known_events)
     wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
     wanted = [lines for lines in wanted if not lines.is_event]
     if not wanted:
@@ -272,12 +280,16 @@ class _Events:
     ) -> None:
         self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
         self._longest_ms = Counter[_Error]()
+        rows = sorted(rows, key=_first_ms)
         keys_by_quote = defaultdict[_Error, list[str]](list)
-        for (scope, key), fitting in quotes.items():
+        for (scope, key), fitting in {**quotes, **_same_exceptions(self._rows, rows)}.items():
             for quote in fitting:
                 keys_by_quote[scope, quote].append(key)
-        for row in sorted(rows, key=_first_ms):
-            for key in {row.key, *keys_by_quote.get((row.scope, row.quote), ())}:
+        for row in rows:
+            for key in {
+                row.key,
+                *(key for name in (row.quote, row.key) for key in keys_by_quote.get((row.scope, name), ())),
+            }:
                 error = row.scope, key
                 if error in self._rows:
                     self._rows[error].append(row)
@@ -362,7 +374,7 @@ def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]
     for scope, key in errors - {(row.scope, row.key) for row in events}:
         kind, details = kind_details.split(classify_record.as_quoted(key))
         spellings = dict.fromkeys([kind, _TRAILING_IDS.sub("", kind), classify_record.without_code(kind)])
-        for ending in itertools.chain.from_iterable(map(_endings, spellings)):
+        for ending in itertools.chain.from_iterable(map(own_words.endings, spellings)):
             candidates = sorted(quotes_by_outline.get((scope, copy_kinds.outline(ending)), ()))[:MOST_KINDS_PER_QUOTE]
             if fitting := [quote for quote in candidates if copy_kinds.fits(ending + details, quote)]:
                 found[scope, key] = fitting
@@ -370,10 +382,24 @@ def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]
     return found
 
 
-def _endings(kind: str) -> Iterator[str]:
-    """Yield a kind, and then what remains of it after each possible prefix of a logger."""
-    yield kind
-    yield from (kind[index + 1 :] for index, character in enumerate(kind) if character in PREFIX_ENDS)
+def _same_exceptions(errors: Iterable[_Error], events: Iterable[Occurrences]) -> dict[_Error, list[str]]:
+    """Like `_quotes_in`, but with the keys of the events that differ only in the program's own words."""
+    keys_by_scope = defaultdict[MarkScope, set[str]](set)
+    for scope, key in {(row.scope, row.key) for row in events}:
+        if own_words.may_have_words(key):
+            keys_by_scope[scope].add(key)
+    if not keys_by_scope:
+        return {}
+    finders = {scope: own_words.EventsByWords(sorted(keys)) for scope, keys in keys_by_scope.items()}
+    found = {}
+    for scope, key in set(errors):
+        if (
+            scope in finders
+            and key not in keys_by_scope[scope]
+            and (fitting := finders[scope].fitting(key)) is not None
+        ):
+            found[scope, key] = fitting
+    return found
 
 
 def _may_follow(lines: Occurrences, event: Occurrences) -> bool:
@@ -417,7 +443,7 @@ def _batches(runs: list[list[Occurrences]], doubtful: set[Occurrences]) -> list[
 
 def condition_for(rows: Iterable[Occurrences]) -> Condition:
     """Select at least the lines of these rows, and their events."""
-    errors = {(lines.key, lines.scope.service) for lines in rows}
+    errors = {(own_words.split(lines.key)[0], lines.scope.service) for lines in rows}
     if len(errors) > NAMED_KINDS:
         return in_services({service for _, service in errors})
     return Or(tuple(error_condition(classify_record.spelled(key), service) for key, service in errors))
