@@ -1,4 +1,4 @@
-"""The routes of the list of kinds, and of the page of an error. The marks have their own, in `marks`."""
+"""The routes of patterns, the list of errors, and the page of an error. The marks have their own, in `marks`."""
 
 from typing import Literal
 
@@ -6,11 +6,14 @@ from common.security.tokens import Scope
 from facade.api.route_types import TOPICS, Operation, PageSize, Route, TimeParameter
 from facade.api.schema import Id
 from facade.compression_and_charsets import JSON
+from facade.error_tracking.error_list.handler import list_errors
+from facade.error_tracking.error_list.ranking import ErrorOrder
+from facade.error_tracking.error_list.schema import ErrorList
+from facade.error_tracking.error_list.search import MarkChoice
 from facade.error_tracking.error_page.handler import get_error
 from facade.error_tracking.error_page.schema import ErrorPage
-from facade.error_tracking.patterns_handler import list_patterns
+from facade.error_tracking.patterns_handler import PatternList, list_patterns
 from facade.query.routes import SELECTION
-from facade.query.schema import PatternList
 
 ERROR_ROUTES = {
     "/v1/patterns": Route(
@@ -36,12 +39,36 @@ ERROR_ROUTES = {
                     ),
                 ),
                 "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),
-                "marks": (
-                    Literal["open", "hidden", "off"],
+                "marks": (MarkChoice, "With `by=kind`: the rows of `GET /v1/errors` with these `marks`, of all levels"),
+                **SELECTION,
+            },
+        ),
+    ),
+    "/v1/errors": Route(
+        get=Operation(
+            list_errors,
+            Scope.READ,
+            "listErrors",
+            "The kinds of errors, ranked, each with its counts, state, users, example and query",
+            {200: {JSON: ErrorList}},
+            (400, 414, 503),
+            query={
+                "sort": (
+                    ErrorOrder,
                     (
-                        "With `by=kind`: `open` leaves out ignored and resolved kinds, `hidden` lists only these, and "
-                        "`off` lists all"
+                        "`priority` (the default) puts the kinds that are `back` first, and then the `new` ones. The "
+                        "others put the highest `last`, `first_ever`, `occurrences` or `users` first"
                     ),
+                ),
+                "top": (PageSize, "Maximum kinds, by default 50. A cut list keeps the worst and the newest"),
+                "marks": (
+                    MarkChoice,
+                    "`open` (the default) leaves out ignored and resolved lines, `hidden` lists only these, `off` all",
+                ),
+                "environment": (str, "Only this `@record(environment)`"),
+                "all_levels": (
+                    Literal["true", "false"],
+                    "With `true`, also the matches that are below the level error and have no 5xx",
                 ),
                 **SELECTION,
             },

@@ -14,10 +14,8 @@ so that a flood of random text from one service does not hide the errors of anot
 import heapq
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
-from functools import partial
-from typing import Any, Literal, NamedTuple, cast, get_args
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
 
 from msgspec import UNSET, UnsetType, structs
 
@@ -26,10 +24,8 @@ from common.analysis import largest_services
 from common.error_tracking import merging_similar_kinds
 from common.error_tracking.divided_kinds import DividedKinds
 from common.error_tracking.headline_from_line import headline_of
-from common.error_tracking.list_orders import ErrorOrder, leaders
 from common.error_tracking.marks.search_conditions import without_services
 from common.errors import QueryError, RequestError
-from common.fair_shares import within_limit
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
@@ -39,7 +35,6 @@ from common.query.grouping.group_by_dimensions import PATTERN, RECORD_KIND
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.levels.log_levels import LEVELS
 from common.query.pipelines.pipeline_plans import StagedQuery
-from common.query.protocol.partial_count_encoding import FormCount
 from common.query.protocol.summary_requests import Classified, Classify
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers import message_templates
@@ -54,8 +49,9 @@ from facade.query import search_params
 from facade.query.client.parallel_scans import DividedScan, Merger
 from facade.query.client.table_queries import tabulate
 from facade.query.messages_to_json import root_cause_body, service_of
+from facade.query.pattern_rows import MEASURES, PatternQuestion, PatternTally, TemplateRow, in_order
 from facade.query.pattern_titles import title_of
-from facade.query.schema import ListedPattern, PatternExample, PatternList, Trend
+from facade.query.schema import PatternExample, PatternRow, PatternSummary, Trend
 
 OWN_PARAMETERS = ("new_since", "top", "sort", "with", "by")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
@@ -78,27 +74,12 @@ FURTHER_SCAN_SHARE = 0.5  # A scan without the largest services gets this share 
 EXAMPLE_CHARACTERS = 4_000
 
 
-class PatternQuestion(NamedTuple):
-    """What a client asks.
-
-    Attributes:
-        messages: those that are counted.
-        history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
-        top: limit on the patterns. If there are more, each service gets a row in turn.
-        order: "count" for the most messages first, or an order of the list of errors. "new" goes by the first
-            occurrence in the whole log.
-    """
-
-    messages: search_params.Query
-    history_end: str
-    top: int
-    order: Literal["count", ErrorOrder] = "count"
-    with_services: bool = False
-    by_kind: bool = False
-
-
 def parse(
-    parameters: query_string.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+    parameters: query_string.Parameters,
+    *,
+    has_topics: bool = False,
+    formats: FormatCatalog | None = None,
+    orders: Collection[str] = MEASURES,
 ) -> PatternQuestion:
     """Validate the parameters of `GET /v1/patterns`, and return what they ask for. Raises RequestError."""
     query_string.refuse_unknown(parameters, PARAMETERS)
@@ -116,8 +97,9 @@ def parse(
     )
 
     sort = given.get("sort") or "count"
-    if sort not in ("count", *get_args(ErrorOrder)):
-        raise RequestError(f"sort must be count, new, last, occurrences or users, not {sort[:40]!r}")
+    if sort != "count" and sort not in orders:
+        *others, last = orders
+        raise RequestError(f"sort must be count, {', '.join(others)} or {last}, not {sort[:40]!r}")
     extras = given.get("with", "")
     if extras not in ("", "services"):
         raise RequestError(f"for patterns, with takes only services, not {extras[:40]!r}")
@@ -128,45 +110,10 @@ def parse(
         query,
         history_end,
         query_string.number(given, "top", TOP),
-        order=cast("ErrorOrder", sort),
+        order=sort,
         with_services=bool(extras),
         by_kind=by == "kind",
     )
-
-
-@dataclass(slots=True)
-class PatternTally:
-    """The messages of a form or a template.
-
-    Attributes:
-        level: the index in LEVELS of their highest level; -1 if none has a level.
-        first_ms, last_id: the time of the oldest one, and the id of the newest one.
-        trend: their number in each step of time, by the start of the step.
-    """
-
-    messages: int = 0
-    level: int = -1
-    first_ms: int = ids.HIGHEST_MS
-    last_id: str = ""
-    trend: Counter[int] = field(default_factory=Counter)
-
-    def add(self, other: "FormCount | PatternTally") -> None:
-        """Add other messages, except for their trend."""
-        self.messages += other.messages
-        self.level = max(self.level, other.level)
-        self.first_ms = min(self.first_ms, other.first_ms)
-        self.last_id = max(self.last_id, other.last_id)
-
-
-class Impact(NamedTuple):
-    """The failures that the messages of a row report, and their distinct users if those are known.
-
-    `trend` has the failures by the start of each step of time. It is None if each message is a failure.
-    """
-
-    occurrences: int
-    users: int | None = None
-    trend: Counter[int] | None = None
 
 
 class _LimitedMerger(Merger[Classified]):
@@ -369,7 +316,14 @@ class _Example(NamedTuple):
 
 
 class PatternSearch:
-    """Finds the patterns for one request. Its methods raise UnavailableError."""
+    """Finds the patterns for one request. Its methods raise UnavailableError.
+
+    `answer` takes all steps. They are public, so that another list can be built from them: `count`, `merge`, `rows`,
+    `present` and `overview`.
+
+    Attributes:
+        notes: sentences on what was left out. A caller may add its own.
+    """
 
     def __init__(
         self,
@@ -380,106 +334,169 @@ class PatternSearch:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.has_matches = False
+        self.notes: list[str] = []
         self._client = client
         self._timing = timing
         self._must_end = must_end
         self._clock = clock
         self._paced = client.scheduler.paced
-        self._notes: list[str] = []  # on what was left out
         self._divided_kinds = DividedKinds()
         self._examined: list[Classify] = []  # the parts of the range whose forms were counted
         self._unmatched: int | UnsetType = UNSET
+        self._counted: dict[str, PatternTally] = {}
+        self._steps = range(0)  # the start times of the steps that all trends share
 
     @property
     def is_partial(self) -> bool:
         """True if a limit has made the result incomplete or inexact."""
-        return bool(self._notes)
+        return bool(self.notes)
 
-    def answer(self, question: PatternQuestion) -> PatternList:
+    def answer(self, question: PatternQuestion) -> PatternSummary:
         """Find the patterns of the newest matches that can be examined within the limits, and build the response.
 
         A *form* is a message's text with its numbers and ids masked, and a *tally* holds the counts of one form. A
         *template* is the pattern that similar forms share, such as "user <*> logged in". The *history* is the time
         before `new_since`.
-
-        The steps are: count the messages of each form, merge the forms into templates (keeping only new ones for
-        `new_since`), choose the `top` templates, and fetch an example and optionally the services of each.
-        `MarkedSearch` overrides `_listed_tallies`, `_finalise_rows`, `_is_urgent`, `_impacts` and `_completed` to apply
-        marks; here they change nothing.
         """
-        query = question.messages
-        history_end = question.history_end
-        # With `new_since`, the range starts no earlier than where the history ends.
-        after = max(query.after, ids.previous(history_end)) if history_end else query.after
-        classify = partial(Classify, search=query.search, kinds=question.by_kind)
-        request = classify(after=after, before=query.before)
-        all_tallies = self._count_forms(request, RANGE_S)
-        tallies = self._listed_tallies(request, all_tallies)
-        self._divided_kinds = DividedKinds(self._paced(all_tallies if question.by_kind else ()))
+        tallies = self.count(question)
+        forms_by_template = dict(self.merge(question, tallies))
+        rows = self.rows(question, forms_by_template, tallies)
+        if len(rows) > question.top or (question.with_services and rows):
+            self._add_services(rows)
+        chosen = in_order(rows, question, MEASURES)
 
-        # Merge the forms into templates, and add up the tallies of each.
-        if history_end and tallies:
-            rows = self._new_templates(tallies, classify(before=history_end, dated=False))
-        else:
-            rows = merging_similar_kinds.merged({form: tally.messages for form, tally in tallies.items()}, self._paced)
-
-        forms_by_template = self._finalise_rows(rows)
-        totals = self._totals(forms_by_template, tallies)
-
-        # With a start, a template's first time may lie before the range, so the earlier messages are searched too.
-        is_ranked = question.order != "count"
-        first_ms = {template: total.first_ms for template, total in totals.items()}
-        if is_ranked and after and totals and not history_end:
-            first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
-        impacts = self._impacts(question, forms_by_template, totals, tallies)
-        chosen, services = self._choose_rows(question, forms_by_template, totals, first_ms, impacts)
-
-        # Choose the time steps of the charts. The unlisted forms count too, because the scan has chosen the length of
-        # its steps for all forms, and its counts cannot be divided into shorter steps.
-        step_ms, steps = _trend_steps(query, [*all_tallies.values(), *tallies.values()])
-        example_ids = [self._example_id(forms_by_template[template], totals[template]) for template in chosen]
-        examples = self._fetch_examples(example_ids, EXAMPLES_S)
-        search = as_one_query(query.given)
-
-        # Build a row for each chosen template, with a query that selects its messages.
-        listed = []
-        for template, example in self._paced(zip(chosen, examples, strict=True)):
-            total = totals[template]
-            trends = (tallies[form].trend for form in self._paced(forms_by_template[template]))
-            failures = impacts[template].trend
+        terms = []
+        for row in self._paced(chosen):
             if question.by_kind:
-                term = self._kind_term(template, self._excluded_keys(template, forms_by_template, tallies))
+                excluded = merging_similar_kinds.excluded_from(row.template, forms_by_template, self._paced(tallies))
+                terms.append(self.kind_term(row.template, excluded))
             else:
-                term = f"{PATTERN}={_quoted(masking_for_patterns.spelled(template))}"
-            category = classify_record.category_of(template)
-            title = example.title(template, category)
-            row = ListedPattern(
-                pattern=classify_record.shown(template, example.words),
+                terms.append(f"{PATTERN}={_quoted(masking_for_patterns.spelled(row.template))}")
+        listed = self.present(question, chosen, terms, tallies)
+        return PatternSummary(patterns=listed, more_patterns=len(rows) > len(listed), **self.overview(tallies))
+
+    def count(self, question: PatternQuestion) -> dict[str, PatternTally]:
+        """Scan the range of a question, and return the tally of each form. This step comes first."""
+        tallies = self._count_forms(question.request, RANGE_S)
+        self._divided_kinds = DividedKinds(self._paced(tallies if question.by_kind else ()))
+        self._counted = tallies
+        return tallies
+
+    def merge(self, question: PatternQuestion, tallies: dict[str, PatternTally]) -> Iterable[merging_similar_kinds.Row]:
+        """Merge similar forms, and return each template with its forms. With `new_since`, only new ones remain."""
+        if question.history_end and tallies:
+            history = structs.replace(question.request, after="", before=question.history_end, dated=False)
+            return self._new_templates(tallies, history)
+        return merging_similar_kinds.merged({form: tally.messages for form, tally in tallies.items()}, self._paced)
+
+    def rows(
+        self, question: PatternQuestion, forms_by_template: dict[str, list[str]], tallies: dict[str, PatternTally]
+    ) -> list[TemplateRow]:
+        """Add up the tallies of each template. Unless the order is "count", also look for its first time ever."""
+        totals = self._totals(forms_by_template, tallies)
+        request = question.request
+        earlier_ms = {}
+        if question.order != "count" and request.after and totals and not question.history_end:
+            history = structs.replace(request, after="", before=ids.first_id(ids.time_ms(request.after) + 1))
+            earlier_ms = self._first_times(totals, history)
+        return [
+            TemplateRow(
+                template, forms_by_template[template], total, earlier_ms.get(template, total.first_ms), total.last_id
+            )
+            for template, total in self._paced(totals.items())
+        ]
+
+    def present(
+        self,
+        question: PatternQuestion,
+        rows: Sequence[TemplateRow],
+        terms: Sequence[str],
+        tallies: dict[str, PatternTally],
+    ) -> list[PatternRow]:
+        """Fetch an example for each row, and convert it for a response. `terms` select the messages of the rows."""
+        # Forms without a row count too, because the scan has chosen the length of its steps for all forms, and its
+        # counts cannot be divided into shorter steps.
+        self._steps = _trend_steps(question.messages, [*self._counted.values(), *tallies.values()])
+        examples = self._fetch_examples([row.example_id for row in rows], EXAMPLES_S)
+        search = as_one_query(question.messages.given)
+        listed = []
+        for row, term, example in self._paced(zip(rows, terms, examples, strict=True)):
+            category = classify_record.category_of(row.template)
+            title = example.title(row.template, category)
+            pattern = PatternRow(
+                pattern=classify_record.shown(row.template, example.words),
                 query=self._append_term(term, search),
-                messages=total.messages,
-                level=LEVELS[total.level] if total.level >= 0 else None,
-                trend=_counts_in(steps, trends),
-                occurrence_trend=UNSET if failures is None else _counts_in(steps, [failures]),
-                first=ids.text_of_ms(total.first_ms),
-                last=ids.time_text(total.last_id),
+                messages=row.total.messages,
+                level=LEVELS[row.total.level] if row.total.level >= 0 else None,
+                trend=self.in_steps(tallies[form].trend for form in self._paced(row.forms)),
+                first=ids.text_of_ms(row.total.first_ms),
+                last=ids.time_text(row.total.last_id),
                 example=example.listed,
                 title=title,
                 headline=example.headline(title) if category == "pattern" else UNSET,
-                services=[name for name in services[template] if name is not None] if question.with_services else UNSET,
-                first_ever=ids.text_of_ms(first_ms[template]) if is_ranked else UNSET,
+                services=[name for name in row.services if name is not None] if question.with_services else UNSET,
+                first_ever=UNSET if question.order == "count" else ids.text_of_ms(row.first_ever_ms),
                 category=category if question.by_kind else UNSET,
             )
-            listed.append(self._completed(row, template, forms_by_template[template], impacts[template]))
+            listed.append(pattern)
+        return listed
 
-        return PatternList(
-            messages=sum(tally.messages for tally in tallies.values()),
-            trend=Trend(ids.text_of_ms(steps.start), step_ms // 1_000),
-            patterns=listed,
-            more_patterns=len(totals) > len(listed),
-            approximate=self.is_partial,
-            note=" ".join(dict.fromkeys(self._notes)) or UNSET,
-            unmatched=self._unmatched,
-        )
+    def overview(self, tallies: dict[str, PatternTally]) -> dict[str, Any]:
+        """Return the members of `GroupedMessages`. This step comes last, because any other may add a note."""
+        return {
+            "messages": sum(tally.messages for tally in tallies.values()),
+            "trend": Trend(ids.text_of_ms(self._steps.start), self._steps.step // 1_000),
+            "approximate": self.is_partial,
+            "note": " ".join(dict.fromkeys(self.notes)) or UNSET,
+            "unmatched": self._unmatched,
+        }
+
+    def in_steps(self, trends: Iterable[Counter[int]]) -> list[int]:
+        """Add trends up, and return a count for each of the steps of time that `present` has chosen."""
+        counts = [0] * len(self._steps)
+        start_ms, step_ms = self._steps.start, self._steps.step
+        end_ms = start_ms + len(counts) * step_ms
+        for trend in trends:
+            for time_ms, count in trend.items():
+                if start_ms <= time_ms < end_ms:
+                    counts[(time_ms - start_ms) // step_ms] += count
+        return counts
+
+    def examined_since(self, oldest_ms: int) -> Iterator[Classify]:
+        """Yield the parts of the range whose forms were counted, without the time before `oldest_ms`.
+
+        Tables have no time limit, so they must read no more than the scan has.
+        """
+        before_oldest = ids.last_id(oldest_ms - 1) if oldest_ms else ""
+        for part in self._examined:
+            if not part.before or before_oldest < part.before:
+                yield structs.replace(part, after=max(part.after, before_oldest))
+
+    def table(self, messages: Classify, stages: str) -> Iterator[list[Any]]:
+        """Yield the rows of a table about the messages that a scan selects."""
+        plan = encoded_plan(parser.parse_table(stages).plan)
+        request = Tabulate(after=messages.after, before=messages.before, search=messages.search, plan=plan)
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            yield from self._paced(table.rows())
+
+    def parts_of(self, template: str) -> list[str]:
+        """Return a key that names all parts of a row's kind, if any were counted. They have rows of their own."""
+        return [template + kind_details.ALL_PARTS] if self._divided_kinds.has_parts(template) else []
+
+    def kind_term(self, template: str, excluded: list[str]) -> str:
+        """Return the query term that selects the kinds that fit a template, except those in `excluded`.
+
+        If the exclusions would make the query too long, they are left out, and a note says so.
+        """
+        term = f"{RECORD_KIND} = {_quoted(classify_record.spelled(template))}"
+        excluded = [*excluded, *self.parts_of(template)]
+        if not excluded:
+            return term
+        exact = f"{term} -{RECORD_KIND} = ({', '.join(_quoted(classify_record.spelled(key)) for key in excluded)})"
+        if len(exact) <= QUERY_CHARACTERS and len(excluded) <= TERMS // 2:  # The search has terms too.
+            return exact
+        self.notes.append(f"The query for {classify_record.shown(template)} also finds lines that it does not count.")
+        return term
 
     def names(self, query: search_params.Query, top: int, counted: set[str]) -> dict[str, str]:
         """Map each of the forms in `counted` to the pattern under which a count by `@pattern` lists it.
@@ -505,88 +522,6 @@ class PatternSearch:
             pattern_by_form.update(dict.fromkeys(forms, pattern))
         return pattern_by_form
 
-    # A subclass may override the next steps of `answer`, and also `_services_by_template`.
-
-    def _listed_tallies(self, _request: Classify, tallies: dict[str, PatternTally], /) -> dict[str, PatternTally]:
-        """The messages of each form that is to be listed."""
-        return tallies
-
-    def _finalise_rows(self, rows: Iterable[merging_similar_kinds.Row], /) -> dict[str, list[str]]:
-        """Map each template, such as "user <*> left", to the texts that it merges. A subclass may split rows."""
-        return dict(rows)
-
-    def _excluded_keys(self, template: str, rows: dict[str, list[str]], listed_keys: Iterable[str], /) -> list[str]:
-        """Return what the query for `template` must exclude, so that it finds no lines of the other rows."""
-        return merging_similar_kinds.excluded_from(template, rows, self._paced(listed_keys))
-
-    def _example_id(self, _forms: list[str], total: PatternTally) -> str:
-        """Choose the message that illustrates a row: its newest one."""
-        return total.last_id
-
-    def _is_urgent(self, _forms: list[str], /) -> bool:
-        """True if the pattern with these forms precedes all others."""
-        return False
-
-    def _impacts(
-        self,
-        _question: PatternQuestion,
-        _rows: dict[str, list[str]],
-        totals: dict[str, PatternTally],
-        _tallies: dict[str, PatternTally],
-        /,
-    ) -> dict[str, Impact]:
-        """Return the impact of each template in `totals`. Here, every message is a failure, and users are unknown."""
-        return {template: Impact(total.messages) for template, total in totals.items()}
-
-    def _completed(self, row: ListedPattern, _template: str, _forms: list[str], _impact: Impact, /) -> ListedPattern:
-        return row
-
-    def _choose_rows(
-        self,
-        question: PatternQuestion,
-        forms_by_template: dict[str, list[str]],
-        totals: dict[str, PatternTally],
-        first_ms: dict[str, int],
-        impacts: dict[str, Impact],
-    ) -> tuple[list[str], dict[str, list[str | None]]]:
-        """Return the `top` templates in their order, and the services of each if those were needed or asked for."""
-
-        def importance(template: str) -> tuple[int, int, str]:
-            """Among new patterns, a rare error is more important than frequent chatter."""
-            level = totals[template].level if question.history_end else 0
-            return level, totals[template].messages, template
-
-        is_ranked = question.order != "count"
-        measures: dict[str, Callable[[str], Any]] = {
-            "new": lambda template: (first_ms[template], template),
-            "last": lambda template: totals[template].last_id,
-            "occurrences": lambda template: impacts[template].occurrences,
-            "users": lambda template: impacts[template].users or 0,
-        }
-        ordered = sorted(totals, key=importance, reverse=True)
-        if is_ranked:
-            ordered.sort(key=measures[question.order], reverse=True)
-
-        # Choose the `top` templates. Urgent ones, which are resolved errors that have come back, displace the last of
-        # the others. So do the worst and the newest kinds.
-        urgent = [template for template in self._paced(totals) if self._is_urgent(forms_by_template[template])]
-        urgent.sort(key=importance, reverse=True)
-        leading = leaders(ordered, question.top, measures.values()) if is_ranked and question.by_kind else []
-        chosen = list(dict.fromkeys([*leading, *urgent, *ordered]))
-
-        services: dict[str, list[str | None]] = {}
-        if len(chosen) > question.top or (question.with_services and chosen):
-            oldest_ms = min(totals[template].first_ms for template in chosen)
-            services = self._services_by_template(oldest_ms, {row: forms_by_template[row] for row in chosen})
-        # An urgent or leading row counts as a sender of its own, so it needs no turn.
-        senders = {row: frozenset(names) for row, names in services.items()} | {row: row for row in urgent + leading}
-        kept = set(within_limit(chosen, question.top, senders.get)[0])
-        if not is_ranked:
-            # The chosen rows are listed by their counts, whatever their levels.
-            ordered.sort(key=lambda template: -totals[template].messages)
-        pinned = urgent if question.order in ("count", "new") else []
-        return [template for template in dict.fromkeys([*pinned, *ordered]) if template in kept], services
-
     def _totals(
         self, template_forms: dict[str, list[str]], tallies: dict[str, PatternTally]
     ) -> dict[str, PatternTally]:
@@ -608,13 +543,13 @@ class PatternSearch:
         self._unmatched = coverage.unmatched
         self.has_matches |= bool(merger.tallies)
         if coverage.crowded_out:
-            self._notes.append(
+            self.notes.append(
                 f"There are too many different texts, so {coverage.crowded_out_text} may be missing; "
                 "narrow the query or the time range."
             )
         if coverage.cursor:
             reason = "they have too many different texts" if merger.is_done() else "time ran out"
-            self._notes.append(
+            self.notes.append(
                 f"Only the messages since {ids.time_text(coverage.cursor)} were examined, because {reason}; "
                 "narrow the query or the time range."
             )
@@ -640,29 +575,12 @@ class PatternSearch:
             # The replies do not tell whose forms they have. Counting those of one reply is quick, and usually enough.
             after, before = merger.richest_range
             sample = structs.replace(request, after=after, before=before)
-            form_counts = dict(self._table(sample, f"| stats distinct({_dimension_of(request)}) by @service"))
+            form_counts = dict(self.table(sample, f"| stats distinct({_dimension_of(request)}) by @service"))
             services = largest_services.largest(form_counts)
             if not services:  # The messages have just been removed.
                 return _Coverage(parts, crowded_out, cursor, unmatched)
             crowded_out |= dict.fromkeys(services, cursor)
             request = structs.replace(request, before=cursor, search=without_services(request.search, services))
-
-    def _examined_since(self, oldest_ms: int) -> Iterator[Classify]:
-        """Yield the parts of the range whose forms were counted, without the time before `oldest_ms`.
-
-        Tables have no time limit, so they must read no more than the scan has.
-        """
-        before_oldest = ids.last_id(oldest_ms - 1) if oldest_ms else ""
-        for part in self._examined:
-            if not part.before or before_oldest < part.before:
-                yield structs.replace(part, after=max(part.after, before_oldest))
-
-    def _table(self, messages: Classify, stages: str) -> Iterator[list[Any]]:
-        """Yield the rows of a table about the messages that a scan selects."""
-        plan = encoded_plan(parser.parse_table(stages).plan)
-        request = Tabulate(after=messages.after, before=messages.before, search=messages.search, plan=plan)
-        with tabulate(self._client, request, self._timing, self._must_end) as table:
-            yield from self._paced(table.rows())
 
     def _first_times(self, listed_templates: Iterable[str], history: Classify) -> dict[str, int]:
         """Scan the history, and return the time (in ms) of each template's first message there, if it has any."""
@@ -671,12 +589,12 @@ class PatternSearch:
         merger = _FirstTimeMerger(self._paced)
         coverage = self._scan(request, merger, HISTORY_S)
         if coverage.crowded_out:
-            self._notes.append(
+            self.notes.append(
                 f"Some patterns may be older: {coverage.crowded_out_text} have too many different texts; "
                 "narrow the query."
             )
         if coverage.cursor:
-            self._notes.append(
+            self.notes.append(
                 f"Some patterns may be older: the messages before {ids.time_text(coverage.cursor)} were not examined; "
                 "narrow the query."
             )
@@ -704,26 +622,17 @@ class PatternSearch:
                 first_ms[template] = first_ms_by_form[oldest_form]
         return first_ms
 
-    def _services_by_template(
-        self, oldest_ms: int, forms_by_template: dict[str, list[str]]
-    ) -> dict[str, list[str | None]]:
-        """Return the services that have logged each template, the most frequent first. None stands for no service.
-
-        A *form* is a message's text with its variable parts masked, and a *template* such as "user <*> logged in"
-        stands for several similar forms. `oldest_ms` is the time of the first message of any of the templates.
-        """
+    def _add_services(self, rows: Sequence[TemplateRow]) -> None:
+        """Set the `services` of each row, which takes another scan."""
         # The table has a row for each form and service. This maps a form, as the table spells it, to its template.
-        template_of = {
-            classify_record.spelled(form): template
-            for template, forms in forms_by_template.items()
-            for form in self._paced(forms)
-        }
-        counts = {template: Counter[str | None]() for template in self._paced(forms_by_template)}
-        for part in self._examined_since(oldest_ms):
-            for form, service, messages in self._table(part, f"| stats count() by {_dimension_of(part)}, @service"):
+        template_of = {classify_record.spelled(form): row.template for row in rows for form in self._paced(row.forms)}
+        counts = {row.template: Counter[str | None]() for row in self._paced(rows)}
+        for part in self.examined_since(min(row.total.first_ms for row in rows)):
+            for form, service, messages in self.table(part, f"| stats count() by {_dimension_of(part)}, @service"):
                 if form in template_of:
                     counts[template_of[form]][service] += messages
-        return {template: [name for name, _ in by_service.most_common()] for template, by_service in counts.items()}
+        for row in self._paced(rows):
+            row.services = [name for name, _ in counts[row.template].most_common()]
 
     def _new_templates(self, tallies: dict[str, PatternTally], history: Classify) -> Iterator[tuple[str, list[str]]]:
         """Scan the history, and yield each template that does not occur there, together with its forms."""
@@ -735,12 +644,12 @@ class PatternSearch:
 
         # Warn if the history is incomplete, because its scan ran out of time or found too many forms.
         if cursor:
-            self._notes.append(
+            self.notes.append(
                 f"Some patterns may not be new: there was no time to read further back than {ids.time_text(cursor)}"
                 "; narrow the query."
             )
         elif merger.lacks_forms:
-            self._notes.append(
+            self.notes.append(
                 "Some patterns may resemble old ones: the earlier messages have too many different texts."
             )
 
@@ -768,25 +677,6 @@ class PatternSearch:
             examples[message.id] = _Example.of(message)
         return [examples.get(message_id, _Example()) for message_id in message_ids]
 
-    def _parts_of(self, template: str) -> list[str]:
-        """Return a key that names all parts of a row's kind, if any were counted. They have rows of their own."""
-        return [template + kind_details.ALL_PARTS] if self._divided_kinds.has_parts(template) else []
-
-    def _kind_term(self, template: str, excluded: list[str]) -> str:
-        """Return the query term that selects the kinds that fit a template, except those in `excluded`.
-
-        If the exclusions would make the query too long, they are left out, and a note says so.
-        """
-        term = f"{RECORD_KIND} = {_quoted(classify_record.spelled(template))}"
-        excluded = [*excluded, *self._parts_of(template)]
-        if not excluded:
-            return term
-        exact = f"{term} -{RECORD_KIND} = ({', '.join(_quoted(classify_record.spelled(key)) for key in excluded)})"
-        if len(exact) <= QUERY_CHARACTERS and len(excluded) <= TERMS // 2:  # The search has terms too.
-            return exact
-        self._notes.append(f"The query for {classify_record.shown(template)} also finds lines that it does not count.")
-        return term
-
     def _append_term(self, term: str, search_prefix: str | None) -> str:
         """Return a query for the messages that match both the user's search and a pattern's `term`.
 
@@ -796,7 +686,7 @@ class PatternSearch:
         """
         if search_prefix is not None and len(search_prefix) + len(term) <= QUERY_CHARACTERS:
             return search_prefix + term
-        self._notes.append("The search is too long to be part of each query; give it as a second q.")
+        self.notes.append("The search is too long to be part of each query; give it as a second q.")
         return term
 
 
@@ -862,20 +752,8 @@ def _sum_trends(trends: Iterable[Counter[int]], step_ms: int) -> Counter[int]:
     return total
 
 
-def _counts_in(steps: range, trends: Iterable[Counter[int]]) -> list[int]:
-    """Add trends up, and return a count for each of `steps`, which are the start times of steps."""
-    counts = [0] * len(steps)
-    start_ms, step_ms = steps.start, steps.step
-    end_ms = start_ms + len(steps) * step_ms
-    for trend in trends:
-        for time_ms, count in trend.items():
-            if start_ms <= time_ms < end_ms:
-                counts[(time_ms - start_ms) // step_ms] += count
-    return counts
-
-
-def _trend_steps(query: search_params.Query, tallies: list[PatternTally]) -> tuple[int, range]:
-    """Choose the time steps that all trends share, and return their length and their start times, in ms.
+def _trend_steps(query: search_params.Query, tallies: list[PatternTally]) -> range:
+    """Choose the time steps that all trends share, and return their start times, in ms.
 
     They cover the query's range. Where that is unbounded, they end at the oldest or newest match.
     """
@@ -893,4 +771,4 @@ def _trend_steps(query: search_params.Query, tallies: list[PatternTally]) -> tup
     first_ms = min(times_ms, default=0)
     last_ms = max(times_ms, default=0)
     step_ms = trend_step_ms(first_ms, last_ms)
-    return step_ms, range(first_ms - first_ms % step_ms, last_ms + 1, step_ms)
+    return range(first_ms - first_ms % step_ms, last_ms + 1, step_ms)

@@ -1,6 +1,7 @@
 """The bodies of queries and of their answers. The descriptions appear in the OpenAPI document."""
 
-from typing import Annotated, Any, Literal
+from collections.abc import Sequence
+from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -227,67 +228,7 @@ class PatternExample(Struct, frozen=True):
     error: Annotated[RootCauseBody, Meta(description="Its root cause, if any")] | UnsetType = UNSET
 
 
-MarkDecision = Annotated[
-    Literal["ignored", "resolved"],
-    Meta(description="A resolved kind is hidden only until it has a line with a later time"),
-]
-MarkService = Annotated[str | None, Meta(description="The exact `@service`; null for the lines that have none")]
-MarkTopic = Annotated[str, Meta(description="The name of the topic")]
-
-
-class KindMarkLimit(Struct, frozen=True):
-    """The one caller, route or host to which a mark applies."""
-
-    by: Annotated[str, Meta(description="`caller`, `route`, `remote_host` or `host`")]
-    value: Annotated[str | None, Meta(description="null unless it is shown with lines that have it")]
-    value_hash: Annotated[str, Meta(description="A hash of the value, which is all that the mark stores")]
-
-
-class KindMark(Struct, frozen=True):
-    """A stored decision. It has no text of a message."""
-
-    id: Annotated[str, Meta(description="Identifies the kind in its topic, service, environment and `only`")]
-    topic: MarkTopic
-    service: MarkService
-    kind_hash: Annotated[str, Meta(description="A hash of the kind")]
-    state: MarkDecision
-    author: Annotated[str | None, Meta(description="Such as `user ada` or `token ci`; null without authentication")]
-    time: Annotated[str, Meta(description="When it was made")]
-    until: Annotated[str | None, Meta(description="When the ignore ends; null for never")]
-    environment: Annotated[
-        str | None,
-        Meta(description="The only environment that it applies to; null for all, empty for lines without one"),
-    ] = None
-    next_release: Annotated[bool, Meta(description="The releases that had the error do not bring it back")] = False
-    only: KindMarkLimit | None = None
-    surge_lines: Annotated[int | None, Meta(description="So many lines in an hour end the ignore")] = None
-    surged: Annotated[str | None, Meta(description="When the hour began that has ended the ignore")] = None
-    matches_nothing: (
-        Annotated[bool, Meta(description="In the list of marks: true if no stored line has its kind, else absent")]
-        | UnsetType
-    ) = UNSET
-    etag: Annotated[str, Meta(description="Identifies this decision, for `If-Match`")] = ""
-
-
-class ErrorNote(Struct, frozen=True):
-    """A person's note on an error."""
-
-    id: Annotated[str, Meta(description="Identifies the kind in its topic and service")]
-    topic: MarkTopic
-    service: MarkService
-    text: Annotated[str, Meta(description="Plain text, which a client must escape")]
-    author: Annotated[str | None, Meta(description="Such as `user ada` or `token ci`; null without authentication")]
-    time: Annotated[str, Meta(description="When it was written")]
-
-
-class KindSource(Struct, frozen=True):
-    """A topic and a service in which a kind occurs."""
-
-    topic: MarkTopic
-    service: MarkService
-
-
-class ListedPattern(Struct, frozen=True, rename={"excepted": "except"}):
+class PatternRow(Struct, frozen=True):
     """A kind of messages."""
 
     pattern: Annotated[str, Meta(description="Their text, with `<*>` for what varies")]
@@ -303,28 +244,6 @@ class ListedPattern(Struct, frozen=True, rename={"excepted": "except"}):
     services: Annotated[list[str], Meta(description="For `with=services`: the most frequent first")] | UnsetType = UNSET
     first_ever: Annotated[str, Meta(description="Unless `sort=count`: `first`, also before `from`")] | UnsetType = UNSET
     category: Annotated[Category, Meta(description="For `by=kind`: what decides the kind")] | UnsetType = UNSET
-    kind: Annotated[str, Meta(description="For `marks`: its `@record(kind)`")] | UnsetType = UNSET
-    sources: Annotated[list[KindSource], Meta(description="For `marks`: where it occurs")] | UnsetType = UNSET
-    marks: Annotated[list[KindMark], Meta(description="For `marks`: those that apply to it")] | UnsetType = UNSET
-    error_notes: Annotated[list[ErrorNote], Meta(description="For `marks`: its notes, if any")] | UnsetType = UNSET
-    back: Annotated[bool, Meta(description="For `marks`: it has occurred since it was resolved")] | UnsetType = UNSET
-    excepted: (
-        Annotated[list[str], Meta(description="For `marks`: kinds that fit `kind`, but belong to other rows")]
-        | UnsetType
-    ) = UNSET
-    environments: Annotated[list[str], Meta(description="For `marks`: the most frequent first")] | UnsetType = UNSET
-    releases: Annotated[list[str], Meta(description="For `marks`: the latest first")] | UnsetType = UNSET
-    occurrences: (
-        Annotated[int, Meta(description="For `marks`: failures; an event and its logged copies count once")] | UnsetType
-    ) = UNSET
-    occurrence_trend: (
-        Annotated[list[int], Meta(description="For `marks`: `trend` of the `occurrences`, if those are fewer")]
-        | UnsetType
-    ) = UNSET
-    users: (
-        Annotated[int | None, Meta(description="For `marks`, unless `sort=count`: distinct `@record(user)`, or null")]
-        | UnsetType
-    ) = UNSET
 
 
 class Trend(Struct, frozen=True, rename={"start": "from"}):
@@ -334,17 +253,21 @@ class Trend(Struct, frozen=True, rename={"start": "from"}):
     step_s: Annotated[int, Meta(description="Length of a step in seconds")]
 
 
-class PatternList(Advised, frozen=True):
-    """The kinds of the matching messages."""
+class GroupedMessages(Advised, frozen=True, kw_only=True):
+    """What every list of patterns or of errors says besides its rows."""
 
     messages: Annotated[int, Meta(description="Number of matches that were examined, with `new_since` since then")]
     trend: Trend
-    patterns: Annotated[list[ListedPattern], Meta(description="At most `top` patterns, in the order of `sort`")]
-    more_patterns: Annotated[bool, Meta(description="Patterns were left out because of `top`")]
     approximate: Annotated[bool, Meta(description="The answer is partial; `note` says how")]
     note: Annotated[str, Meta(description="What was left out, in a sentence for people")] | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
-    hidden: Annotated[int, Meta(description="For `marks`: number of ignored and resolved kinds")] | UnsetType = UNSET
+
+
+class PatternSummary(GroupedMessages, frozen=True, kw_only=True):
+    """The kinds of the matching messages."""
+
+    patterns: Annotated[Sequence[PatternRow], Meta(description="At most `top` patterns, in the order of `sort`")]
+    more_patterns: Annotated[bool, Meta(description="Patterns were left out because of `top`")]
 
 
 Lines = Annotated[Any, Meta(description="One MessageBody as JSON in each line")]

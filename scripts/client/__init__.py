@@ -13,6 +13,7 @@
 from .changes import Change, Changes
 from .client import Client
 from .comparisons import Comparison, Finding
+from .error_lists import ErrorKind, Errors
 from .errors import Error, HintWarning, IncompleteWarning, RefusedError, TruncatedWarning, UnavailableError
 from .handler import Handler
 from .messages import Message, Sent
@@ -32,6 +33,8 @@ __all__ = [
     "Counts",
     "DeclinedItems",
     "Error",
+    "ErrorKind",
+    "Errors",
     "Field",
     "Fields",
     "Finding",

@@ -13,6 +13,7 @@ import ssl
 import time
 import warnings
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
@@ -21,7 +22,8 @@ from .alerts import Duration
 from .changes import CHANGES_TIMEOUT_S, Changes
 from .comparisons import COMPARISON_TIMEOUT_S, FINDINGS, Comparison
 from .connection import BACKOFF, EVENTS, LINES, Connection, split_urls
-from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
+from .error_lists import Errors
+from .errors import BrokenStreamError, HintWarning, NoServerError, RefusedError, TruncatedWarning, UnavailableError
 from .idempotency_keys import new_key, new_keys
 from .log_record_json import KEY, MSG, TIME
 from .marks import MadeMarks
@@ -564,6 +566,25 @@ class Client:
         asked = {"q": query, "tz": tz, "ranked": str(ranked).lower()}
         return Changes.of(self.find_changes(asked | time_parameters(since, until)))
 
+    def errors(
+        self,
+        query: str = "",
+        *,
+        since: Time = "",
+        until: Time = "",
+        environment: str = "",
+        marks: str = "open",
+        sort: str = "priority",
+        top: int = PATTERNS,
+    ) -> Errors:
+        """List the `top` kinds of the matching errors, which have the level error or fatal, or a status of 5xx.
+
+        `marks="open"` leaves out what is ignored or resolved, "hidden" lists only that, and "off" lists all. `sort` is
+        "priority" for the kinds that are back and then the new ones first, or "last", "first", "count" or "users".
+        """
+        asked = {"q": query, "environment": environment, "marks": marks, "sort": sort, "top": str(top)}
+        return Errors.of(self.find_errors(asked | time_parameters(since, until)))
+
     def error(
         self,
         kind: str = "",
@@ -576,9 +597,9 @@ class Client:
         """Return the page of one error, as `GET /v1/error` has it. Its `markdown` is the whole page as one text.
 
         Args:
-            kind: a value of `@record(kind)`, such as `Pattern.kind`; by default the kind and the service of `at`.
+            kind: a value of `@record(kind)`, such as `ErrorKind.kind`; by default the kind and the service of `at`.
             service: only this `@service`. An empty text selects the lines that have none, and None all services.
-            excepted: kinds that fit `kind` but are left out, such as `Pattern.excepted`.
+            excepted: kinds that fit `kind` but are left out, such as `ErrorKind.excepted`.
             environment: only this `@record(environment)`.
             at: the id of the occurrence to show; by default the newest.
 
@@ -621,6 +642,16 @@ class Client:
     def find_patterns(self, query: Parameters) -> dict[str, Any]:
         """As `patterns`, with the parameters and the JSON of `GET /v1/patterns`."""
         return self._connection.answer("GET", self._path("patterns", query), timeout_s=PATTERNS_TIMEOUT_S)[0]
+
+    def find_errors(self, query: Parameters) -> dict[str, Any]:
+        """As `errors`, with the parameters and the JSON of `GET /v1/errors`."""
+        try:
+            return self._connection.answer("GET", self._path("errors", query), timeout_s=PATTERNS_TIMEOUT_S)[0]
+        except RefusedError as error:
+            if error.status != HTTPStatus.NOT_FOUND or isinstance(error.__cause__, NoServerError):
+                raise
+            reason = "the server is older than this client, and has no /v1/errors; upgrade it, or use its own release"
+            raise RefusedError(error.status, reason) from error
 
     def find_changes(self, query: Parameters) -> dict[str, Any]:
         """As `changes`, with the parameters and the JSON of `GET /v1/changes`."""
@@ -876,11 +907,11 @@ class Client:
         """Hide a kind from Errors and Changes. Returns a list with a mark for each of the client's topics.
 
         Args:
-            kind: a value of `@record(kind)`, such as `Pattern.kind`.
+            kind: a value of `@record(kind)`, such as `ErrorKind.kind`.
             service: the exact `@service`; None for the lines that have none.
             duration: a text such as `7d`, seconds, or a timedelta; by default permanently.
             environment: the only `@record(environment)` in which it is hidden; by default all.
-            excepted: kinds that stay visible although they fit `kind`, such as `Pattern.excepted`.
+            excepted: kinds that stay visible although they fit `kind`, such as `ErrorKind.excepted`.
             query: the search that found the error. The mark is narrowed to it as far as possible, and the `note` of
                 the result says if it still covers other lines.
             only: the one `caller`, `route`, `remote_host` or `host` for which it is hidden, as in `{"route": "/cart"}`.

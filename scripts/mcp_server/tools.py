@@ -19,11 +19,9 @@ from common.errors import QueryError
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.query.editor import language_reference
 from common.query.grouping import time_buckets
-from common.query.grouping.group_by_dimensions import ENVIRONMENT
 from common.query.levels.log_levels import level_fields
 from common.query.records import service_and_host as sources
 from common.query.syntax.parser import parse_table
-from common.query.syntax.quoting import quoted
 from common.text import times
 from scripts.client import Client
 from scripts.client.client import connection_of
@@ -31,7 +29,6 @@ from scripts.client.search import Json, Search, advice_of
 from scripts.client.summaries import WHOLE_RANGE, without_bookkeeping
 from scripts.mcp_server import condensed_error_page
 from scripts.mcp_server.size_limited_results import ToolResult
-from scripts.shared.error_list import find_errors
 
 # Many agents abandon a call after 60 s.
 SEARCH_S = 20.0  # The time limit of one search. `context` makes two, one in each direction.
@@ -346,18 +343,17 @@ class Tools:
         """List the open errors, which nobody has ignored or resolved: those that are `back` first, then the `new`.
 
         An error has the level error or fatal, or a status of 5xx. Pass the members of its `page` to the tool `error`.
-        `occurrences` counts failures, of which each may leave several `messages`.
+        `occurrences` counts failures, of which each may leave several `messages`. Marks hide further ones, which are
+        counted in `ignored` and `resolved`.
         """
         selection = _selection(query, since, until, topic)
-        terms = [f"{ENVIRONMENT} = {quoted(environment)}" if environment else "", query]
-        response, rows = find_errors(self._client, {**selection, "q": list(filter(None, terms))}, limit, sort=sort)
-        has_more = response["more_patterns"] or len(response["patterns"]) > limit
+        response = self._client.find_errors(selection | _non_empty(environment=environment, sort=sort, top=str(limit)))
         return ToolResult(
             name="errors",
-            items=[_brief_error(row, environment) for row in rows],
+            items=[_brief_error(row, environment) for row in response["errors"]],
             details=_pick(response, "messages", "hidden", "note", "hint"),
             link=self._link(selection | _non_empty(view="errors", environment=environment)),
-            has_more=has_more,
+            has_more=response["left_out"] > 0,
             advice=_NARROW,
             left_out=["Not all messages were examined; see `note`."] if response["approximate"] else [],
         ).render()
@@ -533,7 +529,7 @@ def _brief_pattern(pattern: Json) -> Json:
 
 def _brief_error(row: Json, environment: str) -> Json:
     """Condense a row of the list of errors, and add the arguments with which the tool `error` shows its page."""
-    page = _non_empty(kind=row["kind"], excepted=row.get("except"), environment=environment)
+    page = _non_empty(kind=row["kind"], excepted=row["except"], environment=environment)
 
     # If all occurrences come from one service, limit the page to it. "" stands for lines without a service.
     services = {source["service"] or "" for source in row["sources"]}
@@ -541,7 +537,8 @@ def _brief_error(row: Json, environment: str) -> Json:
         page["service"] = services.pop()
     brief = _pick(row, "title", "services", "occurrences", "messages", "users", "first_ever", "last")
     brief |= _pick(row, "environments", "releases")
-    return brief | condensed_error_page.notes_of(row) | _non_empty(back=row["back"], new=row["new"], page=page)
+    brief |= _non_empty(back=row["back"], new=row["new"], ignored=row["ignored"], resolved=row["resolved"])
+    return brief | condensed_error_page.notes_of(row) | _non_empty(page=page)
 
 
 def _brief_field(field: Json) -> Json:

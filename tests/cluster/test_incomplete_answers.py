@@ -20,6 +20,7 @@ from tests.support.waiting import eventually
 
 READS = (
     *("/facade", "/v1/messages", "/v1/messages?position=now", "/v1/counts", "/v1/patterns?by=kind", "/v1/fields"),
+    "/v1/errors",
     *("/v1/messages/01a20c21-40b9-743e-8cff-65c316df4a96", "/loki/api/v1/query_range?query=%7Ba%3D%22b%22%7D"),
 )
 TAIL = "/loki/api/v1/tail?query=%7Ba%3D%22b%22%7D"

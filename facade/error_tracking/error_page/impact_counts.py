@@ -19,7 +19,7 @@ from common.query.grouping.time_buckets import trend_step_ms
 from facade.error_tracking.error_page.error_query import ErrorSelection
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
 from facade.error_tracking.error_page.schema import AffectedValue, ErrorTrend
-from facade.query.schema import KindSource
+from facade.error_tracking.marks.schema import KindSource
 
 MOST_GROUPS = 50_000
 MOST_VALUES = 100  # A page lists at most this many values in each list, such as the hosts.

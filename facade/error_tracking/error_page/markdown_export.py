@@ -24,7 +24,8 @@ from facade.error_tracking.error_page.schema import (
     RelatedLines,
     StackFrame,
 )
-from facade.query.schema import KindMark, MessageBody
+from facade.error_tracking.marks.schema import KindMark
+from facade.query.schema import MessageBody
 
 NAMED_VALUES = 10  # A list, such as the releases or the routes, names this many.
 NAMED_FRAMES = 10  # The summary of an exception names at most this many frames.

@@ -10,7 +10,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.error_tracking.marks.error_states import ErrorState
 from facade.api.schema import Id, Time
-from facade.query.schema import ErrorNote, KindMark, KindSource, MessageBody
+from facade.error_tracking.marks.schema import KindMark, KindSource
+from facade.error_tracking.notes.schema import ErrorNote
+from facade.query.schema import MessageBody
 
 
 class SourceLine(Struct, frozen=True):

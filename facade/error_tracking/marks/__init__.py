@@ -1,1 +1,1 @@
-"""The routes of marks, and the list of kinds that respects them. See `common.error_tracking.marks`."""
+"""The routes of marks. See `common.error_tracking.marks`."""

@@ -1,7 +1,7 @@
 """The requests and responses about marks."""
 
 from collections.abc import Iterable
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
@@ -10,7 +10,6 @@ from common.error_tracking.marks.error_states import Occurrences
 from common.error_tracking.marks.mark_limits import LimitName, LimitValues, MarkLimit
 from common.error_tracking.marks.mark_storage import MOST_EXCEPTIONS, StoredMark
 from facade.api.if_match import Members, etag_of
-from facade.query.schema import KindMark, KindMarkLimit, MarkDecision, MarkService
 
 KIND_CHARACTERS = 2_000
 MOST_DECISIONS = 100  # in one batch
@@ -18,6 +17,53 @@ MOST_CHANGES = 1_000  # that one request undoes
 
 Change = Annotated[str, Meta(pattern="^[0-9a-f]{16}-[0-9a-f]{8}$", examples=["5f0c2a91d47be836-9b1e04c7"])]
 _Undo = Annotated[list[Change], Meta(description="Its changes, for `POST /v1/marks/undo`")]
+MarkDecision = Annotated[
+    Literal["ignored", "resolved"],
+    Meta(description="A resolved kind is hidden only until it has a line with a later time"),
+]
+MarkService = Annotated[str | None, Meta(description="The exact `@service`; null for the lines that have none")]
+MarkTopic = Annotated[str, Meta(description="The name of the topic")]
+
+
+class KindMarkLimit(Struct, frozen=True):
+    """The one caller, route or host to which a mark applies."""
+
+    by: Annotated[str, Meta(description="`caller`, `route`, `remote_host` or `host`")]
+    value: Annotated[str | None, Meta(description="null unless it is shown with lines that have it")]
+    value_hash: Annotated[str, Meta(description="A hash of the value, which is all that the mark stores")]
+
+
+class KindMark(Struct, frozen=True):
+    """A stored decision. It has no text of a message."""
+
+    id: Annotated[str, Meta(description="Identifies the kind in its topic, service, environment and `only`")]
+    topic: MarkTopic
+    service: MarkService
+    kind_hash: Annotated[str, Meta(description="A hash of the kind")]
+    state: MarkDecision
+    author: Annotated[str | None, Meta(description="Such as `user ada` or `token ci`; null without authentication")]
+    time: Annotated[str, Meta(description="When it was made")]
+    until: Annotated[str | None, Meta(description="When the ignore ends; null for never")]
+    environment: Annotated[
+        str | None,
+        Meta(description="The only environment that it applies to; null for all, empty for lines without one"),
+    ] = None
+    next_release: Annotated[bool, Meta(description="The releases that had the error do not bring it back")] = False
+    only: KindMarkLimit | None = None
+    surge_lines: Annotated[int | None, Meta(description="So many lines in an hour end the ignore")] = None
+    surged: Annotated[str | None, Meta(description="When the hour began that has ended the ignore")] = None
+    matches_nothing: (
+        Annotated[bool, Meta(description="In the list of marks: true if no stored line has its kind, else absent")]
+        | UnsetType
+    ) = UNSET
+    etag: Annotated[str, Meta(description="Identifies this decision, for `If-Match`")] = ""
+
+
+class KindSource(Struct, frozen=True):
+    """A topic and a service in which a kind occurs."""
+
+    topic: MarkTopic
+    service: MarkService
 
 
 class MarkRequest(Struct, frozen=True, forbid_unknown_fields=True):

@@ -8,8 +8,18 @@ from msgspec import Meta, Struct, field
 from common import ids
 from common.error_tracking.error_notes import NOTE_CHARACTERS, StoredNote
 from common.error_tracking.marks.mark_storage import MOST_EXCEPTIONS
-from facade.error_tracking.marks.schema import KIND_CHARACTERS
-from facade.query.schema import ErrorNote, MarkService
+from facade.error_tracking.marks.schema import KIND_CHARACTERS, MarkService, MarkTopic
+
+
+class ErrorNote(Struct, frozen=True):
+    """A person's note on an error."""
+
+    id: Annotated[str, Meta(description="Identifies the kind in its topic and service")]
+    topic: MarkTopic
+    service: MarkService
+    text: Annotated[str, Meta(description="Plain text, which a client must escape")]
+    author: Annotated[str | None, Meta(description="Such as `user ada` or `token ci`; null without authentication")]
+    time: Annotated[str, Meta(description="When it was written")]
 
 
 class NoteRequest(Struct, frozen=True, forbid_unknown_fields=True):

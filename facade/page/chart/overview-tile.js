@@ -8,14 +8,11 @@ import { Graph, Unmatched } from "./plot-with-legend.js";
 import { useTable } from "../table/rows.js";
 import { Numbers, TableView } from "../table/table.js";
 import { chartedStep, measureOf } from "../table/timeline.js";
-import { errorsSearch } from "../errors/errors.js";
-import { kindsUrl } from "../log/patterns.js";
+import { errorsSearch, errorsUrl } from "../errors/errors.js";
 import { useAnswer } from "../log/refresh.js";
 import { outlined, plainOutline } from "../search/query-outline.js";
-import { sum } from "./change-detection.js";
 
 const ROWS = 5;
-const KINDS = 500; // as many as the Errors view lists
 
 /** The counts of a view. A new `view` must be the same search at a later time. */
 function useCounts(view) {
@@ -45,12 +42,10 @@ function errorsOf(view, environment) {
 
 /** The sum of the rows of the Errors view, which leaves out ignored and resolved kinds. */
 function OpenErrors({ counts }) {
-  const { answer, error } = useAnswer(counts, "open errors", (get) =>
-    get(kindsUrl(counts, counts.view.search, { top: KINDS, sort: "new", marks: "open" })),
-  );
+  const { answer, error } = useAnswer(counts, "open errors", (get) => get(errorsUrl(counts.view, { top: 1 })));
   if (error) return html`<p class="wrong" role="alert">${visible(error)}</p>`;
-  const name = answer?.more_patterns ? "open errors, at least" : "open errors";
-  return html`<${Numbers} names=${[name]} values=${[answer ? sum(answer.patterns.map((kind) => kind.occurrences)) : null]} />`;
+  const name = answer?.approximate ? "open errors, at least" : "open errors";
+  return html`<${Numbers} names=${[name]} values=${[answer?.occurrences ?? null]} />`;
 }
 
 /** `view` has its outline. `onRange` gets a range that was dragged over. */

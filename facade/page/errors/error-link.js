@@ -20,7 +20,7 @@ export function linkedError(query = location.search) {
   return { ...error, except: given.getAll("except"), topic: given.getAll("topic").filter(Boolean).join() };
 }
 
-/** Return the error of a row of /v1/patterns. A row that occurs in several services stands for all services. */
+/** Return the error of a row of /v1/errors. A row that occurs in several services stands for all services. */
 export function errorOfRow({ kind, except, sources }) {
   const services = new Set(sources.map(({ service }) => service ?? ""));
   return { kind, except, service: services.size === 1 ? [...services][0] : null };

@@ -4,9 +4,10 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { moment, number, visible } from "../format.js";
 import { HiddenRows, MarkActions, markText, useMarking } from "./marks.js";
-import { Frame, kindsUrl, Services, Title, Trend } from "../log/patterns.js";
+import { Frame, Services, Title, Trend } from "../log/patterns.js";
 import { useAnswer } from "../log/refresh.js";
-import { quoted, withTerms } from "../search/query-builder.js";
+import { upToDate } from "../log/url-state.js";
+import { quoted, urlOf, withTerms } from "../search/query-builder.js";
 import { iso } from "../chart/default-range.js";
 import { allSteps } from "../chart/series.js";
 import { ENVIRONMENT, STATUS } from "../record-values.js";
@@ -15,7 +16,6 @@ import { AnswerAge } from "./age.js";
 import { UnmatchedMarks } from "./unmatched-marks.js";
 import { errorOfRow, errorUrl } from "./error-link.js";
 import { RowNotes } from "./notes.js";
-import { ORDERS, sorted } from "./row-order.js";
 import { SelectedRows, SelectRow, useSelection } from "./selection.js";
 
 const ERRORS = `(level>=error OR ${STATUS} >= 500)`; // Access lines have no level, or info.
@@ -23,11 +23,22 @@ const TOP = 500;
 const TOP_ENVIRONMENTS = 100;
 const NAMED_ENVIRONMENTS = 3; // A row names this many, and counts the others.
 const LEFT_OUT = `Only ${TOP} kinds are listed, with the worst and the newest. Narrow the search to see the others.`;
-const NEW_MS = 864e5; // Without a range, a kind is new for this long.
 
-/** The search for the errors of a view in an environment, or in all if that is "". */
+/** The labels of the orders, by their values of `sort`, which are also those in the page's URL. */
+const ORDERS = new Map([
+  ["", "Back and new first"],
+  ["last", "By last seen"],
+  ["first", "By first seen"],
+  ["count", "By count"],
+  ["users", "By users"],
+]);
+
+/** The URL of the list of errors in a view. Chosen levels take the place of those of errors. */
+export const errorsUrl = (view, parameters) =>
+  urlOf("errors", upToDate(view), { all_levels: view.levels.length > 0, ...parameters });
+
+/** The search that charts and rules use for the errors of a view in an environment, or in all if that is "". */
 export function errorsSearch(view, environment) {
-  // Chosen levels take the place of those of errors.
   const terms = [!view.levels.length && ERRORS, environment && `${ENVIRONMENT} = ${quoted(environment)}`].filter(
     Boolean,
   );
@@ -42,25 +53,13 @@ function withLookalikes(kinds) {
   return kinds.map((kind) => ({ ...kind, hasLookalike: counts.get(lookOf(kind)) > 1 }));
 }
 
-/**
- * Load the kinds of errors in a view, in one of ORDERS. A kind is new if it first occurred after
- * `newSince`. `marks` is "open", or "hidden" for the ignored and resolved ones.
- */
-async function loadKinds(get, counts, marks, environment, order) {
-  const { view } = counts;
+/** Load the kinds of errors in a view. `marks` is "open", or "hidden" for the ignored and resolved ones. */
+async function loadKinds(get, view, marks, environment, sort) {
   const time = iso(serverNow());
-  const options = { top: TOP, sort: ORDERS.get(order).sort, marks };
-  const answer = await get(kindsUrl(counts, errorsSearch(view, environment), options));
-  const now = counts.now || Date.now();
-  const newSince = view.from || iso((view.to ? Math.min(Date.parse(view.to), now) : now) - NEW_MS);
-  const flagged = answer.patterns.map((kind) => ({
-    occurrences: kind.messages,
-    ...kind,
-    isNew: kind.first_ever >= newSince,
-  }));
-  const kinds = sorted(withLookalikes(flagged), order, answer.more_patterns);
-  const notes = [answer.note, answer.more_patterns && LEFT_OUT];
-  return { kinds, newSince, marks, environment, time, hidden: answer.hidden, notes: notes.filter(Boolean) };
+  const answer = await get(errorsUrl(view, { top: TOP, sort, marks, environment }));
+  const { errors, new_since: newSince, hidden } = answer;
+  const notes = [answer.note, answer.left_out && LEFT_OUT].filter(Boolean);
+  return { kinds: withLookalikes(errors), newSince, marks, environment, time, hidden, notes };
 }
 
 async function loadEnvironments(get, view) {
@@ -84,7 +83,7 @@ function EnvironmentMenu({ counts, kinds, environment, go }) {
 
 const OrderMenu = ({ order, go }) =>
   html`<select aria-label="Order" value=${order} onChange=${({ target }) => go({ errorOrder: target.value })}>
-    ${[...ORDERS].map(([name, { label }]) => html`<option key=${name} value=${name}>${label}</option>`)}
+    ${[...ORDERS].map(([name, label]) => html`<option key=${name} value=${name}>${label}</option>`)}
   </select>`;
 
 const Seen = ({ label, time }) => html`<span>${label} <time datetime=${time}>${moment(time, true)}</time></span>`;
@@ -97,6 +96,14 @@ function Deployments({ environments = [], releases = [] }) {
     ${others > 0 && html` <span>${number(others)} more</span>`}
     ${releases.length > 0 && html` <span title="The latest release that has this error">release ${visible(releases[0])}</span>`}
   </span>`;
+}
+
+/** Say how many occurrences marks hide from an open row. */
+function HiddenPart({ kind }) {
+  const parts = ["ignored", "resolved"]
+    .filter((state) => kind[state] > 0)
+    .map((state) => `${number(kind[state])} more ${state}`);
+  return parts.length > 0 && html` <span class="marked hidden-part">${parts.join(", ")}</span>`;
 }
 
 /** The one button of an open row, which unfolds the ways to mark it. */
@@ -122,7 +129,7 @@ function Kind({ kind, view, environment, isHidden, marking, selection }) {
     trend,
     first_ever: first,
     last,
-    isNew,
+    new: isNew,
     back,
     marks,
   } = kind;
@@ -142,6 +149,7 @@ function Kind({ kind, view, environment, isHidden, marking, selection }) {
         <span class="whereabouts">
           <span class="place"><${Services} names=${services} /> ${origin}</span>
           <${Deployments} environments=${kind.environments} releases=${kind.releases} />
+          <${HiddenPart} kind=${kind} />
           ${marks.length > 0 && html` <span class="marked">${markText(marks[0])}</span>`}
         </span>
         <${RowNotes} notes=${kind.error_notes} />
@@ -189,7 +197,7 @@ export function Errors({ counts, environment, order: asked, showsHidden, hint, g
   const reload = () => setRound((last) => last + 1);
   const marking = useMarking(reload);
   const key = counts.error ? "" : `${marks} ${round} ${order} ${environment}`;
-  const loaded = useAnswer(counts, key, (get) => loadKinds(get, counts, marks, environment, order));
+  const loaded = useAnswer(counts, key, (get) => loadKinds(get, counts.view, marks, environment, order));
   // After an action, the list stays until the next one has come, so that it keeps its scroll position.
   const isOutdated = loaded.counts !== counts || (loaded.answer && loaded.answer.environment !== environment);
   const { answer, error } = isOutdated || counts.error ? { error: counts.error } : loaded;
@@ -206,7 +214,7 @@ export function Errors({ counts, environment, order: asked, showsHidden, hint, g
     </div>
     ${hint && html`<p class="notice hint">${hint}</p>`}
     ${answer?.notes.map((note) => html`<p class="notice">${note}</p>`)}
-    <ol aria-label=${`Kinds of errors, ${order ? ORDERS.get(order).label.toLowerCase() : "new ones first"}`} ...${returnToRow}>
+    <ol aria-label=${`Kinds of errors, ${order ? ORDERS.get(order).toLowerCase() : "new ones first"}`} ...${returnToRow}>
       ${answer?.kinds.map((kind) => html`<${Kind} key=${kind.query} kind=${kind} view=${counts.view} environment=${environment} isHidden=${isHidden} marking=${marking} selection=${selection} />`)}
     </ol>
     <${SelectedRows} selection=${selection} marking=${marking} environment=${environment} query=${counts.view.search} />

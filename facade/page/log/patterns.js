@@ -14,14 +14,10 @@ const TOP = 100;
 const SERVICES = 3; // that a row names
 const VARIABLE = "<*>";
 
-/** The URL of the kinds that a search finds in the range of the chart. */
-export function kindsUrl(counts, search, parameters) {
+/** The URL of the kinds in the range of the chart. */
+function kindsUrl(counts, parameters) {
   const range = counts.scale && counts.omitted() && { from: iso(counts.scale.from) };
-  return urlOf(
-    "patterns",
-    { ...upToDate(counts.view), search },
-    { by: "kind", with: "services", ...range, ...parameters },
-  );
+  return urlOf("patterns", upToDate(counts.view), { by: "kind", with: "services", ...range, ...parameters });
 }
 
 /** The numbers of messages over time, as small bars. */
@@ -77,7 +73,7 @@ export function Patterns({ counts, onlyNew, hint, onChoose }) {
   const { view } = counts;
   const lacksRange = onlyNew && !view.from;
   const loaded = useAnswer(counts, lacksRange ? "" : `patterns ${onlyNew}`, (get) =>
-    get(kindsUrl(counts, view.search, { top: TOP, new_since: onlyNew && counts.view.from })),
+    get(kindsUrl(counts, { top: TOP, new_since: onlyNew && counts.view.from })),
   );
   const { answer, error } = loaded.stale ? {} : loaded;
   const [failure, setFailure] = useState(null); // of "Chart numbers"

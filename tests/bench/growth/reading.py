@@ -96,6 +96,7 @@ ROUTES = [
     route("GET /v1/fields", "took_ms", DAY),
     route("GET /v1/patterns", '"messages":$recent', DAY),
     route("GET /v1/patterns", SOME, DAY | {"new_since": "12h"}, label="new ones"),
+    route("GET /v1/errors", SOME, DAY),
     route("GET /v1/error", "$kind", {"kind": "$kind", "service": "$service"}),
     route("GET /v1/compare", '"matches":[1-9]', DAY | {"q": "level>=error"}),
     route("GET /v1/changes", SOME, DAY | RANKED),

@@ -2,7 +2,6 @@
 
 from tests.bench.growth.reading import DAY, RANKED, SOME
 from tests.bench.growth.works import Request, work
-from tests.bench.measure.views import ERRORS
 
 ROWS = {"limit": 100, "order": "desc", "with": "error,level,matches,record,service,text"}
 RULES_NEAR_THE_SCREEN = 15  # The Alerts screen checks about this many rules for mistakes when it opens.
@@ -41,7 +40,9 @@ def screen(name, *requests):
 
 
 def errors(name):
-    return screen(name, _kinds(q=ERRORS, top=500, sort="new", marks="open"), Request("GET /v1/marks", "marks"))
+    return screen(
+        name, Request("GET /v1/errors", r'"errors":\[{', DAY | {"top": 500}), Request("GET /v1/marks", "marks")
+    )
 
 
 def error(name):

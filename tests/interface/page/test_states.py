@@ -135,7 +135,7 @@ def test_screens_are_stale_while_the_server_is_frozen_and_catch_up_soon_after(pa
 
     facade.suspend()
     try:
-        with errors.expect_request("**/v1/patterns?*"):
+        with errors.expect_request("**/v1/errors?*"):
             errors.get_by_role("button", name="Refresh").click()
         with errors.expect_event("requestfailed", lambda request: request.url.endswith("/readyz")):
             page.clock.run_for(20_000)

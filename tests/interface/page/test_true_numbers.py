@@ -233,7 +233,7 @@ def test_the_errors_of_the_last_15_minutes_move_with_the_clock_and_on_refresh(pa
     expect(count).to_have_text("4")
 
     set_clock(page, minutes=1.5)
-    with page.expect_request(re.compile("v1/patterns.*from=2025-12-01T11%3A46%3A30")):
+    with page.expect_request(re.compile("v1/errors.*from=2025-12-01T11%3A46%3A30")):
         page.get_by_role("button", name="Refresh").click()
     expect(count).to_have_text("3")
     set_clock(page, minutes=5)

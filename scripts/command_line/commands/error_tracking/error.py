@@ -14,24 +14,21 @@ from urllib.parse import urlencode
 
 import click
 
-from common.error_tracking.error_line_definition import ERRORS
 from common.error_tracking.marks.search_conditions import service_term
 from common.protocol.log_message import UUID
 from scripts.client import Client
 from scripts.client.client import connection_of
 from scripts.client.printing import Format
 from scripts.client.rows import TRACEBACK
-from scripts.client.search import Json, Parameters
+from scripts.client.search import Json
 from scripts.command_line.commands.display_time_zone import note_zone
 from scripts.command_line.commands.error_tracking import message_kind_tables
-from scripts.command_line.commands.error_tracking.errors import environment_term
 from scripts.command_line.commands.error_tracking.find_message_kinds import find_kinds
 from scripts.command_line.commands.error_tracking.message_kind_tables import visible
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
 from scripts.shared.client_calls import ApiError
-from scripts.shared.error_list import RANKED_KINDS
 
 NAMED = 10  # At most this many kinds, or values such as hosts, are named.
 BREADCRUMBS = 10  # Without --full, only the last ones are printed.
@@ -43,7 +40,7 @@ RELATED_CHARACTERS = 200  # of the text of a related line
 @click.option("--kind", help="Name the error by its kind, which may contain <*>, instead of by a query.")
 @click.option("--service", metavar="NAME", help="Only this service. An empty name selects the lines without one.")
 @click.option("--except", "excepted", multiple=True, metavar="KIND", help="Leave out a kind that fits --kind.")
-@click.option("--environment", metavar="NAME", help="Only this environment, such as production.")
+@message_kind_tables.environment_option
 @click.option("--markdown", is_flag=True, help="Print the page as Markdown, for a ticket or a coding agent.")
 @click.option("--full", is_flag=True, help="Also print library frames and all fields.")
 @read_topics_option
@@ -79,17 +76,14 @@ def error(
     if markdown and terminal.form != "table":
         raise click.UsageError(f"choose either --markdown or -o {terminal.form}")
 
-    narrowing_terms = [] if environment is None else [environment_term(environment)]
-
     client = terminal.client()
     with SearchProgress():
         # The server looks up a page by a kind or an id, so first find the one kind that the query matches.
         if query:
-            if service is not None:
-                narrowing_terms.append(service_term(service or None))
-            row = only_kind(client, query, " ".join(narrowing_terms), offers_pages=True)
+            service_filter = "" if service is None else service_term(service or None)
+            row = only_kind(client, query, service_filter, environment or "", offers_pages=True)
             kind = row["kind"]
-            excepted = row.get("except", ())
+            excepted = row["except"]
             service = message_kind_tables.only_service(row)
             occurrence_id = row["example"]["id"] if row["example"] else ""
         read_page = partial(client.error, kind or "", service=service, excepted=excepted, environment=environment or "")
@@ -131,38 +125,30 @@ def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> Non
         notify("note", note)
 
 
-def only_kind(client: Client, query: str, further_terms: str = "", *, offers_pages: bool = False) -> Json:
-    """Find the one kind of error that the user's query matches, and return its row from `GET /v1/patterns`.
+def only_kind(
+    client: Client, query: str, further_terms: str = "", environment: str = "", *, offers_pages: bool = False
+) -> Json:
+    """Find the one kind of error that the user's query matches, and return its row from `GET /v1/errors`.
 
     A kind is a class of similar messages, such as one exception raised at one place. Raises ApiError if none matches,
     or several. `further_terms` narrow the search, such as to one service. Open errors are searched first, then ignored
     and resolved ones, and finally the messages of lower levels. With `offers_pages`, the error for several kinds has
     the command that shows each.
     """
-    parameters: Parameters = {**message_kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
-
-    def find(condition: str) -> Json:
-        """Search for the kinds that match both the user's query and `condition`, such as the query for all errors."""
-        search = {**parameters, "q": [condition, further_terms, query]}  # The server's hints are about the last query.
-        # If no open kind matches, this falls back to the ignored and resolved ones.
-        return find_kinds(client, search, query)
-
-    document = find(ERRORS)
-    if not document["patterns"]:
-        document = find("")
+    queries = [further_terms, query]  # The server's hints are about the last one.
+    document = find_kinds(client, {"q": queries, "environment": environment}, query)
     notify("note", document.get("note", ""))
-    rows: list[Json] = document["patterns"]
+    rows: list[Json] = document["errors"]
     if not rows:
         notify("hint", document.get("hint", ""))
         raise ApiError("no message matches; `threefold errors` lists all errors")
     if len(rows) > 1:
-        raise ApiError(_ambiguity_text(rows, has_more=document["more_patterns"], offers_pages=offers_pages))
+        raise ApiError(_ambiguity_text(rows, count=len(rows) + document["left_out"], offers_pages=offers_pages))
     return rows[0]
 
 
-def _ambiguity_text(rows: Sequence[Json], *, has_more: bool, offers_pages: bool) -> str:
+def _ambiguity_text(rows: Sequence[Json], *, count: int, offers_pages: bool) -> str:
     """Return the error text for a query that matches several kinds. It lists the first ones."""
-    count = f"over {RANKED_KINDS}" if has_more else len(rows)
     lines = [f"{count} kinds match; add words to the query{', or choose one' if offers_pages else ''}:"]
     for row in rows[:NAMED]:
         lines.append(f"  {visible(row['title'])}")

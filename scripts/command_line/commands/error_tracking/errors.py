@@ -9,10 +9,9 @@ import click
 from rich.table import Column, Table
 from rich.text import Text
 
-from common.query.grouping.group_by_dimensions import ENVIRONMENT
-from common.query.syntax.quoting import quoted
 from common.text.plurals import counted
-from scripts.client import Patterns
+from scripts.client import Errors
+from scripts.client.error_lists import SORTS
 from scripts.client.search import Json, Parameters
 from scripts.client.summaries import PATTERNS
 from scripts.command_line.commands import query_corrections
@@ -28,15 +27,16 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
-from scripts.shared.error_list import SORTS, find_errors
 from scripts.shared.terminal import PlainConsole
 
+MOST_KINDS = 1_000
 ENVIRONMENTS = 4  # A row at a terminal names at most this many environments.
+HIDDEN_STATES = ("ignored", "resolved")
 COLUMNS = ("messages", "new", "trend", "first", "last", "services", "error", "frame")
 
 
 @click.command(cls=SearchCommand)
-@click.option("--top", type=click.IntRange(1, 1_000), default=PATTERNS, show_default=True, help="Number of kinds.")
+@click.option("--top", type=click.IntRange(1, MOST_KINDS), default=PATTERNS, show_default=True, help="Number of kinds.")
 @click.option("--queries", is_flag=True, help="Also print the query that finds the messages of each kind.")
 @click.option(
     "--marks",
@@ -47,12 +47,12 @@ COLUMNS = ("messages", "new", "trend", "first", "last", "services", "error", "fr
 )
 @click.option(
     "--sort",
-    type=click.Choice(list(SORTS)),
+    type=click.Choice(SORTS),
     default="priority",
     show_default=True,
     help="`priority` puts kinds that are back or new first. The others go by last seen, first seen, count or users.",
 )
-@click.option("--environment", metavar="NAME", help="Only the errors in this environment, such as production.")
+@message_kind_tables.environment_option
 @time_options
 @read_topics_option
 @form_option
@@ -74,20 +74,20 @@ def errors(
     An error has the level error or fatal, or a status of 5xx. A kind is new if it did not occur before --since, or
     without that option if it began in the last day.
     """
-    if environment is not None:
-        search = {**search, "q": [*search.get("q", []), environment_term(environment)]}
-
+    parameters = {**search, **query((), top=str(top), marks=marks, sort=sort, environment=environment, **given)}
     with SearchProgress():
-        document, listed = find_errors(terminal.client(), {**search, **query((), **given)}, top, marks, sort)
-    summary = Patterns.of(document)
+        document = terminal.client().find_errors(parameters)
+    summary = Errors.of(document)
     if not summary.messages:
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
         query_corrections.run_instead(summary.suggestion, summary.hint)
 
-    # Print the first kinds as JSON, as plain rows in a pipe, or as a table on a terminal.
+    # Print the kinds as JSON, as plain rows in a pipe, or as a table on a terminal.
+    listed = document.pop("errors")
     if terminal.form != "table":
-        has_more = summary.more_patterns or len(summary.patterns) > top
-        output.listing(document | {"patterns": listed, "more_patterns": has_more}, "patterns", terminal.form)
+        output.listing(
+            document | {"patterns": listed, "more_patterns": summary.left_out > 0}, "patterns", terminal.form
+        )
     elif not sys.stdout.isatty():
         _print_rows(listed, with_queries=queries)
     elif listed:
@@ -96,33 +96,27 @@ def errors(
     _print_notes(summary, top, lists_hidden=marks == "hidden")
 
 
-def environment_term(name: str) -> str:
-    """Return the query term for the value of `--environment`. An empty one, as from an unset variable, is refused."""
-    if not name.strip():
-        raise click.BadParameter("it needs a name, such as production", param_hint="--environment")
-    return f"{ENVIRONMENT} = {quoted(name)}"
-
-
-def _print_notes(summary: Patterns, top: int, *, lists_hidden: bool) -> None:
+def _print_notes(summary: Errors, top: int, *, lists_hidden: bool) -> None:
     """Print on stderr why the list is empty or incomplete. `lists_hidden` is set for `--marks hidden`."""
     notify_about_query(summary.hint, summary.unmatched, summary.suggestion)
     if summary.hidden and not lists_hidden:
         subject = "kind is" if summary.hidden == 1 else "kinds are"
         notify("note", f"{summary.hidden} ignored or resolved {subject} hidden; see --marks hidden")
-    elif not summary.patterns and lists_hidden:
+    elif not summary.errors and lists_hidden:
         notify("note", "no error is hidden")
-    elif not summary.patterns:
+    elif not summary.errors:
         notify("note", "no error found; `threefold sources` shows whether the levels of your lines are read")
-    if len(summary.patterns) > top:
-        notify("note", f"only {top} of {len(summary.patterns)} kinds are listed; --top raises the limit")
-    if summary.more_patterns:
-        notify("note", "there are too many kinds; the worst and the newest are listed, so narrow the query for others")
+    if summary.left_out:
+        remedy = "--top raises the limit" if top < MOST_KINDS else "narrow the query for the others"
+        notify("note", f"only {top} of {top + summary.left_out} kinds are listed; {remedy}")
     if summary.approximate:
         notify("note", f"the answer is partial. {summary.note}")
 
 
 def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:
     """Print one plain row for each kind, for programs to read."""
+    # Programs may rely on the usual columns, so these appear only if marks hide a part of some row.
+    states = HIDDEN_STATES if any(map(_hidden_part, listed)) else ()
     rows = []
     for kind in listed:
         times = [f"{moment:%Y-%m-%d %H:%M:%S}" for moment in _first_and_last(kind)]
@@ -130,15 +124,15 @@ def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:
         if with_queries:
             texts.append(kind["query"])
         new_cell = "yes" if kind["new"] else "no"
-        if kind.get("back"):  # It was marked as resolved, and has occurred again.
+        if kind["back"]:  # It was marked as resolved, and has occurred again.
             new_cell = "back"
         cells = [str(kind["messages"]), new_cell, message_kind_tables.bars(kind["trend"]), *times, *texts]
-        cells += [str(kind["occurrences"]), str(kind["users"] or "")]
+        cells += [str(kind["occurrences"]), str(kind["users"] or ""), *(str(kind[state]) for state in states)]
 
         # A tab or a line break inside a cell would break the row apart.
         rows.append([re.sub(r"[\t\r\n]", " ", cell) for cell in cells])
     columns = [*COLUMNS, "query"] if with_queries else COLUMNS
-    output.rows([*columns, "occurrences", "users"], rows)
+    output.rows([*columns, "occurrences", "users", *states], rows)
 
 
 def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with_queries: bool) -> None:
@@ -147,7 +141,7 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
     table = Table(*columns, box=None, pad_edge=False, expand=True)
     for kind in listed:
         count = Text(str(kind["occurrences"]))
-        if kind.get("back"):
+        if kind["back"]:
             count.append("\nBACK", "bold red")
         elif kind["new"]:
             count.append("\nNEW", "bold red")
@@ -155,8 +149,8 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
 
         # The last column has the services and the title, and below them one line for each of these details.
         users = counted(kind["users"], "user") if kind["users"] else ""
-        details = [_place(kind), " ".join(filter(None, [users, _environments(kind)]))]
-        details += [message_kind_tables.mark_text(mark) for mark in kind.get("marks", ())]
+        details = [_place(kind), " ".join(filter(None, [users, _environments(kind)])), _hidden_part(kind)]
+        details += [message_kind_tables.mark_text(mark) for mark in kind["marks"]]
         details += map(message_kind_tables.note_text, kind.get("error_notes", ()))
         if with_queries:
             details.append(kind["query"])
@@ -173,9 +167,14 @@ def _first_and_last(kind: Json) -> list[datetime]:
     return [datetime.fromisoformat(kind[name]).astimezone() for name in ("first_ever", "last")]
 
 
+def _hidden_part(kind: Json) -> str:
+    """Say how many occurrences marks hide from a row, as in "5 more ignored", or return "" for none."""
+    return ", ".join(f"{kind[state]:,} more {state}" for state in HIDDEN_STATES if kind[state])
+
+
 def _environments(kind: Json) -> str:
-    """Say where a kind occurs, as in "in production, staging", or return "" if the response does not tell."""
-    names = kind.get("environments", [])
+    """Say where a kind occurs, as in "in production, staging", or return "" if its lines do not tell."""
+    names = kind["environments"]
     more = f" and {len(names) - ENVIRONMENTS} more" if len(names) > ENVIRONMENTS else ""
     return f"in {', '.join(names[:ENVIRONMENTS])}{more}" if names else ""
 
@@ -190,7 +189,7 @@ def _place(kind: Json) -> str:
     is_in_library = example.get("error", {}).get("in_library")
     if not is_in_library:
         return _frame(kind)
-    return "" if kind.get("category") == "request" else f"{_frame(kind)} (library)"
+    return "" if kind["category"] == "request" else f"{_frame(kind)} (library)"
 
 
 def _frame(kind: Json) -> str:

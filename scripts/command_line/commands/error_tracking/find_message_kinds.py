@@ -9,9 +9,21 @@ from common.query.syntax.quoting import quoted
 from scripts.client import Client
 from scripts.client.search import Json, Parameters
 
+MATCHING_KINDS = 500  # A command looks at no more kinds than these.
+
 
 def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
     """Return the server's list of the kinds (classes of similar messages) that match `search`, one row for each.
+
+    Errors are searched first, and the lines of lower levels only if no error matches.
+    """
+    search = {**search, "sort": "count", "top": str(MATCHING_KINDS)}
+    errors = _open_or_hidden(client, search, query)
+    return errors if errors["errors"] else _open_or_hidden(client, {**search, "all_levels": "true"}, query)
+
+
+def _open_or_hidden(client: Client, search: Parameters, query: str) -> Json:
+    """Return the response of `GET /v1/errors` with the open or the hidden kinds that match `search`.
 
     Open kinds are preferred. Hidden ones, which a user has ignored or resolved, are returned only if no open kind
     matches.
@@ -21,19 +33,19 @@ def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
     row `GET /checkout 500`.
     """
     kind_terms = _terms_about_kinds(query)
-    open_kinds = client.find_patterns({**search, "marks": "open"})
+    open_kinds = client.find_errors({**search, "marks": "open"})
     exact_open_match = _only_named_row(open_kinds, kind_terms)
     if exact_open_match:
         return exact_open_match
 
-    has_open_match = bool(open_kinds["patterns"])
+    has_open_match = bool(open_kinds["errors"])
     hidden_match_count = open_kinds["hidden"]
     if not hidden_match_count:
         return open_kinds
     if has_open_match and not kind_terms:  # The query names no kind, so no hidden one could be preferred.
         return open_kinds
 
-    hidden_kinds = client.find_patterns({**search, "marks": "hidden"})
+    hidden_kinds = client.find_errors({**search, "marks": "hidden"})
     exact_hidden_match = _only_named_row(hidden_kinds, kind_terms)
     if exact_hidden_match:
         return exact_hidden_match
@@ -41,13 +53,13 @@ def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
 
 
 def _only_named_row(document: Json, terms: list[Condition]) -> Json | None:
-    """Reduce a response of `GET /v1/patterns` to the one row whose kind the user has spelled out in the query.
+    """Reduce a response of `GET /v1/errors` to the one row whose kind the user has spelled out in the query.
 
     `terms` are the query's conditions on the kind, such as `@record(kind) = "GET /<*> 500"`. Returns None if they name
     no row, or several.
     """
-    rows = [row for row in document["patterns"] if terms and _term_for(row["kind"]) in terms]
-    return {**document, "patterns": rows, "more_patterns": 0} if len(rows) == 1 else None
+    rows = [row for row in document["errors"] if terms and _term_for(row["kind"]) in terms]
+    return {**document, "errors": rows, "left_out": 0} if len(rows) == 1 else None
 
 
 def _term_for(kind: str) -> Condition | None:

@@ -11,7 +11,6 @@ from http import HTTPStatus
 
 import click
 
-from common.error_tracking.error_line_definition import ERRORS
 from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.runtime.process_setup import printable
 from scripts.client import Client, RefusedError
@@ -19,13 +18,12 @@ from scripts.client.marks import MadeMarks
 from scripts.client.search import Json, Parameters
 from scripts.command_line.commands.count import cell
 from scripts.command_line.commands.error_tracking import message_kind_tables
-from scripts.command_line.commands.error_tracking.find_message_kinds import find_kinds
+from scripts.command_line.commands.error_tracking.find_message_kinds import MATCHING_KINDS, find_kinds
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify, query, time_options
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
 from scripts.shared.click_help_group import CommandGroup
 from scripts.shared.client_calls import ApiError
-from scripts.shared.error_list import RANKED_KINDS
 
 NAMED_KINDS = 10  # An error names this many of the kinds that match.
 CHANGES_PER_REQUEST = 1_000  # The server undoes at most this many at once.
@@ -272,18 +270,12 @@ def _matching_kinds(client: Client, text: str, bounds: Parameters, *, takes_all:
     hidden count only if no open one matches. A query that names the kind of one row finds only that row, unless
     `takes_all` is set.
     """
-    parameters: Parameters = {**bounds, **message_kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
-
-    def find(*conditions: str) -> Json:
-        return find_kinds(client, {**parameters, "q": [text, *conditions]}, "" if takes_all else text)
-
-    for only_errors in (True, False):
-        document = find(ERRORS) if only_errors else find()
-        if document["more_patterns"]:
-            raise ApiError(f"over {RANKED_KINDS} kinds match, so nothing was marked; add words to the query")
-        notify("note", document.get("note", ""))
-        if document["patterns"]:
-            return list(document["patterns"])
+    document = find_kinds(client, {**bounds, "q": text}, "" if takes_all else text)
+    if document["left_out"]:
+        raise ApiError(f"over {MATCHING_KINDS} kinds match, so nothing was marked; add words to the query")
+    notify("note", document.get("note", ""))
+    if document["errors"]:
+        return list(document["errors"])
     notify("hint", document.get("hint", ""))
     raise ApiError(
         "no message matches, so nothing was marked; `threefold errors --queries` shows a query for each kind"

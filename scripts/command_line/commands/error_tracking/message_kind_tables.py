@@ -18,7 +18,6 @@ from common.query.error_tracking.wildcard_matching import ANY
 from common.runtime.process_setup import printable
 from scripts.client.search import Json
 
-BY_KIND = {"by": "kind"}
 BARS = "·▁▂▃▄▅▆▇█"
 SERVICES = 3  # A row names at most this many services.
 TREND_COLUMNS = 15
@@ -29,6 +28,18 @@ by_option = click.option(
     default="kind",
     show_default=True,
     help="`kind` knows exceptions and requests, and `pattern` only texts.",
+)
+
+
+def _check_environment(_context: click.Context, _option: click.Parameter, name: str | None) -> str | None:
+    """Refuse an empty name, as from an unset variable, because it would select all environments."""
+    if name is not None and not name.strip():
+        raise click.BadParameter("it needs a name, such as production")
+    return name
+
+
+environment_option = click.option(
+    "--environment", metavar="NAME", callback=_check_environment, help="Only this environment, such as production."
 )
 
 
@@ -50,18 +61,15 @@ def _short_name(service: str) -> str:
 
 
 def page_command(row: Json, environment: str | None = None) -> str:
-    """Return the `threefold error` command that shows the details of a row of `GET /v1/patterns`, or "".
+    """Return the `threefold error` command that shows the details of a row of `GET /v1/errors`.
 
     For most rows, the id of the example message is enough: `threefold error ID`. A row that merges several kinds has
-    the wildcard ANY in its kind, and gives a command such as `threefold error --kind 'GET /<*> 500'`. A row has a
-    "kind" only if the request had the parameter `marks`. With neither a kind nor an example, the result is "".
+    the wildcard ANY in its kind, and gives a command such as `threefold error --kind 'GET /<*> 500'`.
     """
     example = row["example"]
-    if "kind" not in row:
-        return error_command(example["id"], environment=environment) if example else ""
     merges_kinds = ANY in row["kind"]
     message_id = example["id"] if example and not merges_kinds else ""
-    return error_command(message_id, row["kind"], only_service(row), row.get("except", ()), environment)
+    return error_command(message_id, row["kind"], only_service(row), row["except"], environment)
 
 
 def error_command(

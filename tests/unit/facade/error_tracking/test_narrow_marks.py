@@ -12,7 +12,8 @@ from common.error_tracking.marks.message_kind_hashes import hash_of
 from common.protocol.log_message import Message, canonical
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
-from facade.error_tracking.marks import lookup, mark_changes, marks_from_request, message_kind_listing
+from facade.error_tracking.error_list import search as error_search
+from facade.error_tracking.marks import lookup, mark_changes, marks_from_request
 from tests.support.facades.logged_copies import counts, mark, rows
 from tests.support.stored_objects import texts_in
 
@@ -281,7 +282,7 @@ def test_the_query_of_a_row_excludes_a_hidden_environment_with_a_long_name(http,
 
 @pytest.mark.parametrize("place", ["service", "environment"])
 def test_a_note_says_when_the_query_of_a_row_cannot_exclude_all_hidden_places(http, log, monkeypatch, place):
-    monkeypatch.setattr(message_kind_listing, "NAMED_PLACES", 1)
+    monkeypatch.setattr(error_search, "NAMED_PLACES", 1)
 
     def hide(number):
         log(**{place: f"preview-{number}"})

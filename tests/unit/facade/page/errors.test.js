@@ -5,7 +5,6 @@ import { partsOf } from "../../../../facade/page/errors/breadcrumbs.js";
 import { errorOfRow, errorUrl, linkedError } from "../../../../facade/page/errors/error-link.js";
 import { markText } from "../../../../facade/page/errors/marks.js";
 import { lacksLogLines, otherFailure } from "../../../../facade/page/errors/related-lines.js";
-import { inOrder } from "../../../../facade/page/errors/row-order.js";
 import { ShortValue } from "../../../../facade/page/errors/short-value.js";
 import { frameGroups, sourceOf } from "../../../../facade/page/errors/stack-trace.js";
 import { Frame } from "../../../../facade/page/log/patterns.js";
@@ -33,25 +32,6 @@ test("a link keeps every part of an error, and tells no service from all service
   assert.equal(serviceOf("shop", "shop"), "shop");
   assert.equal(serviceOf(null), "");
   assert.equal(serviceOf("shop", null), null);
-});
-
-test("a service that would fill the screen takes turns with the others", () => {
-  const kind = (service, occurrences, isNew = true) => ({
-    services: [service],
-    occurrences,
-    isNew,
-    back: false,
-  });
-  const positions = (noisyKinds, isFull) => {
-    const noise = Array.from({ length: noisyKinds }, () => kind("page", 5));
-    const services = inOrder([kind("known", 99, false), kind("new", 1), ...noise], isFull).map(
-      (row) => row.services[0],
-    );
-    return [services.indexOf("new"), services.indexOf("known")];
-  };
-  assert.deepEqual(positions(10, false), [10, 11]);
-  assert.deepEqual(positions(30, false), [1, 31]);
-  assert.deepEqual(positions(30, true), [1, 11]);
 });
 
 test("library frames are folded, and so is the rest of a deep trace", () => {

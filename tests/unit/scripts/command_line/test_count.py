@@ -428,12 +428,9 @@ def test_a_terminal_has_findings_in_words_unless_it_asks_for_queries(arguments, 
     assert expected in run_on_screen(compare, arguments, comparison_of(FINDING | {"title": "words"})).stdout
 
 
-ERROR = KIND | {"title": "disk full", "services": ["db"], "first_ever": KIND["first"]}
-
-
 @pytest.mark.parametrize(
     ("command", "response"),
-    [(patterns, summary_of(KIND)), (errors, summary_of(ERROR)), (compare, comparison_of(FINDING))],
+    [(patterns, summary_of(KIND)), (compare, comparison_of(FINDING))],
 )
 def test_a_terminal_asks_for_kinds(command, response):
     ended = run_on_screen(command, [], response)
@@ -442,32 +439,9 @@ def test_a_terminal_asks_for_kinds(command, response):
     assert "7" in ended.stdout.split()
 
 
-@pytest.mark.parametrize("bound", ["--since=2026-01-02T00:00Z", "--until=2026-01-03T00:00Z"])
-def test_new_errors_come_first_and_a_later_rare_one_does_not_bury_an_outage(bound):
-    response = summary_of(
-        ERROR | {"messages": 1, "first_ever": "2026-01-02T09:00:00Z"},
-        ERROR | {"messages": 5, "first_ever": "2026-01-02T00:00:00Z", "example": None},
-        ERROR,
-        ERROR | {"messages": 90},
-    )
-    ended = run_scripted(errors, [bound, "--top=3"], response)
+def test_errors_names_a_server_that_is_too_old():
+    problem = {"type": "about:blank", "title": "Not Found", "status": 404, "message": "there is nothing at /v1/errors"}
 
-    assert [["5", "yes"], ["1", "yes"], ["90", "no"]] == [row[:2] for row in table(ended)[1:]]
-    assert "--top" in ended.stderr
+    ended = run_scripted(errors, [], (404, problem))
 
-
-def test_a_service_with_very_many_errors_leaves_rows_for_the_others():
-    noise = [ERROR | {"messages": 5, "services": ["page"]}] * 60
-    response = summary_of(*noise, ERROR | {"messages": 1, "services": ["billing"]})
-
-    piped = run_scripted(errors, ["--top=3"], response)
-
-    assert ["5", "5", "1"] == [row[0] for row in table(piped)[1:]]
-
-
-def test_the_text_of_an_error_stays_text_and_one_cell():
-    response = summary_of(ERROR | {"title": "[/b]\x1b[2J\ta\nb"})
-    header, row = table(run_scripted(errors, [], response))
-
-    assert len(header) == len(row)
-    assert r"[/b]\x1b[2J" in run_on_screen(errors, [], response).stdout
+    assert "older than this client" in ended.stderr

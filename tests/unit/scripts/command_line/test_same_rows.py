@@ -85,6 +85,18 @@ def test_errors_have_each_5xx_and_no_ignored_kind(url, top):
     assert "known nuisance" in [row["title"] for row in piped(url, "errors", "--marks", "off")]
 
 
+def test_the_text_of_an_error_stays_text_and_a_row_names_its_ignored_part():
+    text = "[/b]\x07\ta"
+    with serving([*lines("db", text, [1], level="error"), *lines("cron", text, [1, 2], level="error")]) as address:
+        assert threefold("--url", address, "marks", "ignore", "@service=cron").returncode == 0
+        header, row = table(threefold("--url", address, "errors"))
+        shown = on_screen(address, "errors")
+
+    assert dict(zip(header, row, strict=True))["ignored"] == "2"
+    assert r"[/b]\x07" in shown
+    assert "2 more ignored" in shown
+
+
 def test_patterns_are_kinds(url):
     with Client(url) as client:
         in_python = [row.pattern for row in client.patterns("@service=api").patterns]

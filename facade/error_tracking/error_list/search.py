@@ -1,4 +1,4 @@
-"""Lists kinds of messages while respecting marks, for `GET /v1/patterns?by=kind&marks=open` or `marks=hidden`.
+"""Counts the kinds of errors while respecting marks, and builds the rows of `GET /v1/errors`.
 
 A *mark* is a person's decision to ignore or resolve a kind in one *scope*, which is a topic and a service, and perhaps
 in one environment. The lines that it covers are *hidden*, unless it was a resolution that has ended: then they are
@@ -12,14 +12,15 @@ any number of marks.
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import Literal
 
 from msgspec import UNSET
-from msgspec.structs import replace
+from msgspec.structs import asdict
 
 from common import ids
 from common.error_tracking import merging_similar_kinds
 from common.error_tracking.error_notes import NoteIndex
-from common.error_tracking.failure_counts import failures_by_row, trend_from_totals
+from common.error_tracking.failure_counts import failure_trend, failures_by_row, trend_from_totals
 from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
@@ -37,24 +38,31 @@ from common.query.syntax.quoting import quoted
 from common.query.values.text_normalisation import folded
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
-from facade.error_tracking.marks.affected_users import UserCounter
+from facade.error_tracking.error_list.affected_users import UserCounter
+from facade.error_tracking.error_list.ranking import CountedError
+from facade.error_tracking.error_list.schema import ErrorList, ErrorRow
 from facade.error_tracking.marks.lookup import OccurrenceReader, read_marks
-from facade.error_tracking.marks.schema import presented_marks
+from facade.error_tracking.marks.schema import KindSource, presented_marks
 from facade.error_tracking.notes.schema import presented_notes
 from facade.error_tracking.notes.storage import read_notes
-from facade.query.message_patterns import Impact, PatternQuestion, PatternSearch, PatternTally
-from facade.query.schema import KindSource, ListedPattern, PatternList
+from facade.query.message_patterns import PatternSearch
+from facade.query.pattern_rows import PatternQuestion, PatternTally, TemplateRow
+from facade.query.schema import PatternRow
 
 NAMED_PLACES = 10  # A row's query excludes at most this many services or environments, because its terms are limited.
 NAMED_VALUES = 50  # A row lists at most this many environments, and as many releases.
+NEW_FOR_MS = 24 * 3_600_000  # If a range has no start, a kind is new for this long.
+
+MarkChoice = Literal["open", "hidden", "off"]
 
 
-class MarkedSearch(PatternSearch):
+class ErrorSearch:
     """Finds the kinds for one request. Its methods raise UnavailableError."""
 
-    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool], *, marks: str) -> None:
+    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool], marks: MarkChoice) -> None:
         """`marks` is "open" or "hidden" to list only those lines, or "off" to list all, as if there were no marks."""
-        super().__init__(client, timing, must_end)
+        self._patterns = PatternSearch(client, timing, must_end)
+        self._paced = client.scheduler.paced
         self._lists_hidden = marks == "hidden"
         self._marks = [] if marks == "off" else read_marks(client, timing)
         self._has_limited_marks = any(mark.only for mark in self._marks)
@@ -67,18 +75,109 @@ class MarkedSearch(PatternSearch):
         self._unlisted: dict[str, list[Occurrences]] = {}
         self._matcher = TemplateMatcher(())
         self._template_of: dict[str, str] = {}  # for each key, the template of the row that shows it
-        self._keys_by_row: dict[str, list[str]] = {}
         self._newest_ids: dict[str, str] = {}  # for each key, its newest listed line that has this key itself
         self._has_steps = False  # whether the occurrences are divided into steps of time
         self._step_ms = 0
-        self._counts_users = False
+        self._failures: dict[str, Counter[int]] = {}  # for each key that has copies, the trend of its failures
 
-    def answer(self, question: PatternQuestion) -> PatternList:
-        """List the kinds of messages, and count the rows that are hidden because someone ignored or resolved them."""
-        listing = super().answer(question)
-        # The call above has put the lines that it lists into `_listed`, and all others into `_unlisted`.
-        hidden_rows = self._rows_of(self._listed if self._lists_hidden else self._unlisted)
-        return replace(listing, hidden=len(dict(hidden_rows)))
+    @property
+    def has_matches(self) -> bool:
+        """True if the search has found any lines, open or hidden."""
+        return self._patterns.has_matches
+
+    def answer(
+        self, question: PatternQuestion, choose: Callable[[list[CountedError]], list[CountedError]]
+    ) -> ErrorList:
+        """Count all kinds that a question selects, and list those that `choose` returns, in that order."""
+        question = question._replace(by_kind=True, with_services=True, order="new")  # That order finds the first times.
+        tallies = self._listed_tallies(question.request, self._patterns.count(question))
+
+        # A row is split if a mark on its template would not cover all its kinds. For example, "job failed" gets a row
+        # of its own beside "job <*>". A kind with both hidden and open lines has a row in both lists, and the listed
+        # one wins.
+        keys_by_row = dict(markable_rows(self._patterns.merge(question, tallies), self._paced))
+        unlisted_rows = dict(self._rows_of(self._unlisted))
+        for template, keys in self._paced([*unlisted_rows.items(), *keys_by_row.items()]):
+            self._template_of.update(dict.fromkeys(keys, template))
+        hidden_rows = dict(self._rows_of(self._listed)) if self._lists_hidden else unlisted_rows
+
+        new_since_ms = _new_since_ms(question.request)
+        rows = self._counted(self._patterns.rows(question, keys_by_row, tallies), tallies, new_since_ms)
+        chosen = choose(rows)
+        terms = [self._kind_term(row.template, row.forms) for row in self._paced(chosen)]
+        patterns = self._patterns.present(question, chosen, terms, tallies)
+        errors = [
+            self._presented(row, pattern, tallies) for row, pattern in self._paced(zip(chosen, patterns, strict=True))
+        ]
+        return ErrorList(
+            errors=errors,
+            left_out=len(rows) - len(errors),
+            occurrences=sum(row.occurrences for row in rows),
+            hidden=len(hidden_rows),
+            new_since=ids.text_of_ms(new_since_ms),
+            **self._patterns.overview(tallies),
+        )
+
+    def _counted(
+        self, rows: list[TemplateRow], tallies: dict[str, PatternTally], new_since_ms: int
+    ) -> list[CountedError]:
+        """Add to every row what the ranking needs. There may be thousands, so all else is left to `_presented`."""
+        if not rows:
+            return []
+        self._failures = self._failure_trends(tallies)
+        parts = list(self._patterns.examined_since(min(row.total.first_ms for row in rows)))
+        counter = UserCounter(self._patterns.table, parts, self._patterns.notes)
+        users = counter.by_row({row.template: row.forms for row in rows}, self._listed, self._unlisted)
+
+        counted = []
+        for row in self._paced(rows):
+            failure_trends = self._failure_trends_of(row.forms, tallies)
+            # The example is no logged copy of another kind, because `threefold error ID` would open that kind's page.
+            newest_id = max(self._newest_ids.get(key, "") for key in self._paced(row.forms))
+            error = CountedError(
+                row.template,
+                row.forms,
+                row.total,
+                row.first_ever_ms,
+                example_id=newest_id or row.example_id,
+                services=list(dict.fromkeys(scope.service for scope in self._scopes_by_line_count(row.forms))),
+                occurrences=sum(map(Counter.total, failure_trends)) if failure_trends else row.total.messages,
+                users=users.get(row.template),
+                new=row.first_ever_ms >= new_since_ms,
+                back=self._is_back(row.forms),
+            )
+            counted.append(error)
+        return counted
+
+    def _presented(self, row: CountedError, pattern: PatternRow, tallies: dict[str, PatternTally]) -> ErrorRow:
+        """Build a row of the response. `pattern` has the properties that it shares with a row of patterns."""
+        template, keys = row.template, row.forms
+        listed = list(self._occurrences_of(self._listed, keys))
+        environments = Counter[str]()
+        for lines in self._paced(listed):
+            if lines.environment:
+                environments[lines.environment] += lines.messages
+        kind = classify_record.spelled(template)
+        notes = self._error_notes.find(kind, ((lines.scope, lines.key) for lines in listed))
+        failure_trends = self._failure_trends_of(keys, tallies)
+        hidden = self._hidden_failures(template, keys)
+        return ErrorRow(
+            **asdict(pattern) | {"query": self._without_unlisted(pattern.query, template, keys, listed)},
+            kind=kind,
+            excepted=self._exceptions_of_mark(template, keys),
+            new=row.new,
+            back=row.back,
+            occurrences=row.occurrences,
+            occurrence_trend=self._patterns.in_steps(failure_trends) if failure_trends else UNSET,
+            ignored=hidden["ignored"],
+            resolved=hidden["resolved"],
+            users=row.users,
+            sources=[KindSource(*scope) for scope in self._scopes_by_line_count(keys)],
+            environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
+            releases=_releases_newest_first(listed)[:NAMED_VALUES],
+            marks=presented_marks({mark for mark in map(self._verdicts.mark_of, listed) if mark}, listed),
+            error_notes=presented_notes(notes) or UNSET,
+        )
 
     def _listed_tallies(self, request: Classify, tallies: dict[str, PatternTally]) -> dict[str, PatternTally]:
         """Reduce the counts of each kind of message to the lines that belong in this list.
@@ -123,10 +222,6 @@ class MarkedSearch(PatternSearch):
         self._newest_ids = {key: of_key[key].last_id for key, of_key in self._paced(parts.items()) if key in of_key}
         return {key: _sum_of(list(of_key.values())) for key, of_key in self._paced(parts.items())}
 
-    def _example_id(self, keys: list[str], total: PatternTally) -> str:
-        """Avoid a logged copy of another kind, because `threefold error ID` would open the page of that kind."""
-        return max(self._newest_ids.get(key, "") for key in self._paced(keys)) or total.last_id
-
     def _by_own_key(self, by_key: dict[str, list[Occurrences]]) -> dict[str, list[Occurrences]]:
         by_own_key = defaultdict[str, list[Occurrences]](list)
         for lines in self._occurrences_of(by_key, by_key):
@@ -140,7 +235,7 @@ class MarkedSearch(PatternSearch):
 
         def read(step_ms: int) -> list[Occurrences]:
             occurrences: list[Occurrences] = []
-            for part in self._examined_since(oldest_ms):
+            for part in self._patterns.examined_since(oldest_ms):
                 occurrences += self._reader.read(part.search, part.after, part.before, step_ms)
             return occurrences
 
@@ -156,38 +251,24 @@ class MarkedSearch(PatternSearch):
         self._has_steps = True
         return read(self._step_ms)
 
-    def _impacts(
-        self,
-        question: PatternQuestion,
-        keys_by_row: dict[str, list[str]],
-        totals: dict[str, PatternTally],
-        tallies: dict[str, PatternTally],
-    ) -> dict[str, Impact]:
-        """Count each row's failures and users. A list of messages, such as Patterns, does not count users."""
-        failures = self._failure_trends(tallies)
-        users: dict[str, int] = {}
-        self._counts_users = question.order != "count"
-        if self._counts_users and totals:
-            parts = list(self._examined_since(min(total.first_ms for total in totals.values())))
-            counter = UserCounter(self._table, parts, self._notes)
-            users = counter.by_row(keys_by_row, self._listed, self._unlisted)
-        impacts = {}
-        for template, total in self._paced(totals.items()):
-            keys = keys_by_row[template]
-            if failures.keys().isdisjoint(keys):
-                impacts[template] = Impact(total.messages, users.get(template))
-                continue
-            trend = failures[keys[0]] if len(keys) == 1 else self._sum_of_trends(keys, failures, tallies)
-            impacts[template] = Impact(trend.total(), users.get(template), trend)
-        return impacts
+    def _failure_trends_of(self, keys: list[str], tallies: dict[str, PatternTally]) -> list[Counter[int]]:
+        """Return the trend of the failures for each key of a row, or no trends if every message is a failure."""
+        if self._failures.keys().isdisjoint(keys):
+            return []
+        return [self._failures.get(key, tallies[key].trend) for key in self._paced(keys)]
 
-    def _sum_of_trends(
-        self, keys: list[str], failures: dict[str, Counter[int]], tallies: dict[str, PatternTally]
-    ) -> Counter[int]:
-        trend = Counter[int]()
-        for key in self._paced(filter(tallies.__contains__, keys)):
-            trend.update(failures.get(key, tallies[key].trend))
-        return trend
+    def _hidden_failures(self, template: str, keys: list[str]) -> Counter[str]:
+        """Count the failures that an open row would also have without marks, by their state: ignored or resolved."""
+        if self._lists_hidden or not self._unlisted:
+            return Counter()
+        # A template may be hidden in a service that has other words at its wildcards than the open services have.
+        template_hash = hash_of(classify_record.spelled(template))
+        matching = self._paced(self._matcher.keys_matching(template))
+        hidden_keys = {*keys, *(key for key in matching if self._is_hidden_by_template(key, template_hash))}
+        by_state = defaultdict[str, list[Occurrences]](list)
+        for lines in self._occurrences_of(self._unlisted, hidden_keys):
+            by_state[self._verdicts.state_of(lines)].append(lines)
+        return Counter({state: failure_trend(hidden, self._step_ms).total() for state, hidden in by_state.items()})
 
     def _failure_trends(self, tallies: dict[str, PatternTally]) -> dict[str, Counter[int]]:
         """Count the failures in each step of time, for each key whose listed lines come from several senders."""
@@ -212,7 +293,7 @@ class MarkedSearch(PatternSearch):
         keys = {lines.key for lines in occurrences}
         condition = condition_for(lines._replace(key=lines.own_key) for lines in occurrences)
         stepped: list[Occurrences] = []
-        for part in self._examined_since(min(lines.first_ms for lines in occurrences)):
+        for part in self._patterns.examined_since(min(lines.first_ms for lines in occurrences)):
             search = narrowed_search(part.search, condition)
             rows = self._reader.read(search, part.after, part.before, self._step_ms, with_examples=False)
             stepped += [lines for lines in rows if lines.key in keys]
@@ -251,25 +332,15 @@ class MarkedSearch(PatternSearch):
         counts = {key: sum(lines.messages for lines in of_key) for key, of_key in self._paced(occurrences.items())}
         return markable_rows(merging_similar_kinds.merged(counts, self._paced), self._paced)
 
-    def _finalise_rows(self, rows: Iterable[merging_similar_kinds.Row]) -> dict[str, list[str]]:
-        """Return the rows to list, as a mapping from each template to the keys of the kinds that it merges.
+    def _kind_term(self, template: str, keys: list[str]) -> str:
+        """Return the query term that finds the kinds of a row, and the logged copies that it counts under them.
 
-        A row is split if ignoring or resolving its template would not cover all its kinds. For example, "job failed"
-        gets a row of its own beside "job <*>". This also records the template of each key in `_template_of`.
+        It finds no lines of other rows, open or hidden. So the term for "job <*>" excludes "job failed" if that has its
+        own row.
         """
-        listed_rows = dict(markable_rows(rows, self._paced))
-
-        # A kind with both hidden and open lines also has a row among those that are left out. The listed rows come
-        # last, so that their templates win.
-        for template, row_keys in self._paced([*self._rows_of(self._unlisted), *listed_rows.items()]):
-            self._template_of.update(dict.fromkeys(row_keys, template))
-        self._keys_by_row = listed_rows
-        return listed_rows
-
-    def _kind_term(self, template: str, excluded: list[str]) -> str:
-        """Extend the term for a row's kinds to the logged copies that it counts, although they have another kind."""
-        term = super()._kind_term(template, excluded)
-        listed = (lines for key in self._keys_by_row[template] for lines in self._listed.get(key, ()))
+        excluded = self._matcher.exclusions(keys, self._foreign_keys(template, keys), self._template_of)
+        term = self._patterns.kind_term(template, excluded)
+        listed = self._occurrences_of(self._listed, keys)
         logged_keys = sorted({lines.logged_key for lines in listed if lines.logged_key})
         if not logged_keys:
             return term
@@ -278,24 +349,11 @@ class MarkedSearch(PatternSearch):
         name = classify_record.shown(template)
         # The other half of each limit is for the search, and for the places to exclude.
         if len(extended) > QUERY_CHARACTERS // 2 or len(logged_keys) + len(excluded) > TERMS // 2:
-            self._notes.append(f"The query for {name} finds its events, but not their logged copies.")
+            self._patterns.notes.append(f"The query for {name} finds its events, but not their logged copies.")
             return term
         if any(key in self._listed or key in self._unlisted for key in logged_keys):
-            self._notes.append(f"The query for {name} also finds lines that it does not count.")
+            self._patterns.notes.append(f"The query for {name} also finds lines that it does not count.")
         return extended
-
-    def _excluded_keys(
-        self, template: str, keys_by_row: dict[str, list[str]], _listed_keys: Iterable[str]
-    ) -> list[str]:
-        """Return the kinds and templates that a row's query must exclude, so that it finds no lines of other rows.
-
-        For example, the query for "job <*>" must exclude "job failed" if that has its own row.
-
-        This overrides a step of `PatternSearch`. It ignores `_listed_keys`, because kinds that the list leaves out may
-        have to be excluded too.
-        """
-        row_keys = keys_by_row[template]
-        return self._matcher.exclusions(row_keys, self._foreign_keys(template, row_keys), self._template_of)
 
     def _foreign_keys(self, template: str, row_keys: list[str]) -> list[str]:
         """Return the keys of the kinds that a template such as "job <*>" matches, although they are not in its row.
@@ -316,65 +374,24 @@ class MarkedSearch(PatternSearch):
                 foreign_keys.append(key)
         return foreign_keys
 
-    def _is_urgent(self, keys: list[str]) -> bool:
-        """Check whether the row with these keys is a resolved error that has occurred again. Such rows come first."""
+    def _is_back(self, keys: list[str]) -> bool:
+        """Check whether the row with these keys is a resolved error that has occurred again."""
         if self._lists_hidden or not self._marks:
             return False
         # An ignored or resolved error is normally hidden. So one that has a mark and is in the open list has come back.
         return any(map(self._verdicts.mark_of, self._occurrences_of(self._listed, keys)))
 
-    def _services_by_template(
-        self, _oldest_ms: int, forms_by_template: dict[str, list[str]]
-    ) -> dict[str, list[str | None]]:
-        """Return the services of each row, the most frequent first, from the counts that were already read.
-
-        `forms_by_template` maps the template of each row to the keys of its kinds. The other argument is for the
-        overridden method of `PatternSearch`, which has to query the nodes.
-        """
-        services_by_template = {}
-        for template, row_keys in self._paced(forms_by_template.items()):
-            services = (scope.service for scope in self._scopes_by_line_count(row_keys))
-            services_by_template[template] = list(dict.fromkeys(services))
-        return services_by_template
-
-    def _completed(self, row: ListedPattern, template: str, keys: list[str], impact: Impact) -> ListedPattern:
-        """Add to a row what a client needs to ignore or resolve it, such as its services, environments and releases.
-
-        `template` is the row's kind, such as "user <*> left", and `keys` identify the exact kinds that it merges. The
-        row's query also gets terms that exclude the services and environments whose lines this list leaves out. If that
-        would make the query too long, a note says so instead.
-        """
-        listed = list(self._occurrences_of(self._listed, keys))
+    def _without_unlisted(self, query: str, template: str, keys: list[str], listed: list[Occurrences]) -> str:
+        """Make a row's query exclude the places whose lines this list leaves out, or note that there are too many."""
         exclusions = self._place_exclusion_terms(template, keys, listed) if self._unlisted else []
-        query = " ".join([row.query, *exclusions])
-        if len(exclusions) <= NAMED_PLACES and len(query) <= QUERY_CHARACTERS:
-            row = replace(row, query=query)
-        else:
-            self._notes.append(
-                f"The queries of some rows also find {'open' if self._lists_hidden else 'hidden'} lines, because "
-                "there are too many services, environments or other limits to exclude. This does not affect the counts."
-            )
-
-        environments = Counter[str]()
-        for lines in self._paced(listed):
-            if lines.environment:
-                environments[lines.environment] += lines.messages
-        marks = {mark for mark in map(self._verdicts.mark_of, listed) if mark}
-        kind = classify_record.spelled(template)
-        notes = self._error_notes.find(kind, ((lines.scope, lines.key) for lines in listed))
-        return replace(
-            row,
-            error_notes=presented_notes(notes) or UNSET,
-            kind=kind,
-            excepted=self._exceptions_of_mark(template, keys),
-            sources=[KindSource(*scope) for scope in self._scopes_by_line_count(keys)],
-            environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
-            releases=_releases_newest_first(listed)[:NAMED_VALUES],
-            marks=presented_marks(marks, listed),
-            back=self._is_urgent(keys),
-            occurrences=impact.occurrences,
-            users=impact.users if self._counts_users else UNSET,
+        extended = " ".join([query, *exclusions])
+        if len(exclusions) <= NAMED_PLACES and len(extended) <= QUERY_CHARACTERS:
+            return extended
+        self._patterns.notes.append(
+            f"The queries of some rows also find {'open' if self._lists_hidden else 'hidden'} lines, because "
+            "there are too many services, environments or other limits to exclude. This does not affect the counts."
         )
+        return query
 
     def _exceptions_of_mark(self, template: str, row_keys: list[str]) -> list[str]:
         """Return the kinds to make exceptions for when someone ignores or resolves (marks) this row.
@@ -388,7 +405,7 @@ class MarkedSearch(PatternSearch):
             template_hash = hash_of(classify_record.spelled(template))
             foreign_keys = (key for key in foreign_keys if not self._is_hidden_by_template(key, template_hash))
         exceptions = self._matcher.exclusions(row_keys, foreign_keys, self._template_of)
-        return [classify_record.spelled(key) for key in (*exceptions, *self._parts_of(template))]
+        return [classify_record.spelled(key) for key in (*exceptions, *self._patterns.parts_of(template))]
 
     def _is_hidden_by_template(self, key: str, template_hash: str) -> bool:
         """True if the kind `key` has no open lines, and a mark on the template with this hash hides some of its lines.
@@ -461,6 +478,14 @@ class MarkedSearch(PatternSearch):
         if len(keys) == 1:  # as in most of thousands of rows
             return by_key.get(next(iter(keys)), ())
         return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
+
+
+def _new_since_ms(request: Classify) -> int:
+    """Return the time from which a kind counts as new: the start of the range, or else NEW_FOR_MS before its end."""
+    if request.after:
+        return ids.time_ms(request.after) + 1
+    end_ms = min(ids.time_ms(request.before), ids.now_ms()) if request.before else ids.now_ms()
+    return max(end_ms - NEW_FOR_MS, 0)
 
 
 def _tally_of(occurrences: Iterable[Occurrences], step_ms: int) -> PatternTally:
