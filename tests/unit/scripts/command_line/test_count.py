@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from scripts.client import Step, Table
+from scripts.client import RefusedError, Step, Table
 from scripts.command_line.commands import count as count_module
 from scripts.command_line.commands import table_query as table_module
 from scripts.command_line.commands.compare import compare
@@ -440,8 +440,6 @@ def test_a_terminal_asks_for_kinds(command, response):
 
 
 def test_errors_names_a_server_that_is_too_old():
-    problem = {"type": "about:blank", "title": "Not Found", "status": 404, "message": "there is nothing at /v1/errors"}
+    ended = run_scripted(errors, [], RefusedError(404, "there is nothing at /v1/errors"))
 
-    ended = run_scripted(errors, [], (404, problem))
-
-    assert "older than this client" in ended.stderr
+    assert "older than this client" in str(ended.exception)

@@ -86,14 +86,15 @@ def test_errors_have_each_5xx_and_no_ignored_kind(url, top):
 
 
 def test_the_text_of_an_error_stays_text_and_a_row_names_its_ignored_part():
-    text = "[/b]\x07\ta"
+    text = "[bold]\x07\ta"
     with serving([*lines("db", text, [1], level="error"), *lines("cron", text, [1, 2], level="error")]) as address:
         assert threefold("--url", address, "marks", "ignore", "@service=cron").returncode == 0
         header, row = table(threefold("--url", address, "errors"))
         shown = on_screen(address, "errors")
 
     assert dict(zip(header, row, strict=True))["ignored"] == "2"
-    assert r"[/b]\x07" in shown
+    assert "[bold]" in shown
+    assert "\x07" not in shown
     assert "2 more ignored" in shown
 
 
