@@ -15,6 +15,7 @@ RESULTS = {
     "/v1/table": "rows",
     "/v1/fields": "fields",
     "/v1/patterns": "patterns",
+    "/v1/errors": "errors",
     "/v1/compare": "findings",
     "/v1/sources": "sources",
 }
