@@ -90,7 +90,8 @@ _PARAMETERS = {  # what follows the `=`
     "ranked": ["true"],
     "bookkeeping": ["false"],
     "ignored": ["show&ranked=true"],
-    "marks": ["open&by=kind", "hidden&by=kind"],
+    "marks": ["open&by=kind", "hidden&by=kind", "hidden&all_levels=true"],
+    "all_levels": ["true", *(f"true&sort=first&from={time}" for time in _TIMES)],
     "after": [OTHERS[0].id, OWN[-1].id],
     "kind": ["<*> raise", "login <*> took <*>"],
     "service": ["shop&kind=<*> raise"],
@@ -232,7 +233,7 @@ def requests(path, operation):
         queries = [
             f"?{urlencode(defaults | parse_qs(query[1:], keep_blank_values=True), doseq=True)}" for query in queries
         ]
-    if path == "/v1/changes":  # Its answer names its range, which must not move with the clock.
+    if path in ("/v1/changes", "/v1/errors"):  # Their answers name times, which must not move with the clock.
         end = {"to": ids.text_of_ms(BEGIN_MS + 3_600_000)}
         queries = [f"?{urlencode(end | parse_qs(query[1:], keep_blank_values=True), doseq=True)}" for query in queries]
     accepted = sorted({media_type for answers in operation.answers.values() for media_type in answers}) or ["*/*"]
