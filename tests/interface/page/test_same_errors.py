@@ -47,7 +47,7 @@ def test_all_list_the_same_rows(strict_page, module_host, client, sort):
     rows = [(row.title, row.occurrences, row.new, row.back, row.ignored) for row in in_python]
     assert len(rows) == 16
     if sort == "priority":
-        assert [row.title for row in in_python[:3]] == ["token expired", "review failed", "ledger is locked"]
+        assert [row.title for row in in_python[:3]] == ["token expired", "login failed", "ledger is locked"]
 
     def of_json(listed):
         return [
