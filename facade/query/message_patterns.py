@@ -363,7 +363,7 @@ class PatternSearch:
         rows = self.rows(question, forms_by_template, tallies)
         if len(rows) > question.top or (question.with_services and rows):
             self._add_services(rows)
-        chosen = in_order(rows, question, MEASURES)
+        chosen = in_order(rows, question, {**MEASURES, "count": lambda row: row.total.messages})
 
         terms = []
         for row in self._paced(chosen):

@@ -79,6 +79,12 @@ def test_a_full_list_of_errors_drops_rows_of_the_largest_service(store, get, mar
     assert answer["more_patterns"]
 
 
+def test_a_cut_list_of_the_newest_kinds_keeps_the_most_frequent(store, get):
+    store(lines("page", LEDGER, [1, 2], level="error"), noise("page", 20))
+
+    assert get("patterns", top=10, **ERRORS)["patterns"][-1]["pattern"] == LEDGER
+
+
 def test_services_also_take_turns_in_a_list_by_count(store, get):
     store(lines("billing", LEDGER, [1], level="error"), noise("page", 9, repeats=2))
 
