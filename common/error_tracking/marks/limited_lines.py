@@ -220,7 +220,7 @@ def _following_like(model: Occurrences, lines: Occurrences) -> Occurrences:
 def _paired(matches: Sequence[Report], others: Sequence[Report], marks: LimitedMarks) -> list[Occurrences]:
     """Return the rows of `matches` with their `partner_values` and `failures`."""
     others_by_error = _by_error(others)
-    result = []
+    result: list[Occurrences] = []
     for error, reports in _by_error(matches).items():
         if not marks.concern(reports[0].lines):  # These lines have the kind of some copies, but follow no event.
             result += (report.lines for report in reports)

@@ -9,6 +9,7 @@ Nodes apply this to each request that summarises messages; see `nodes.query.eval
 
 import functools
 from collections.abc import Collection, Iterable
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -77,12 +78,12 @@ def _narrowed(search: Search, condition: Condition) -> Search:
     return encoded_search(StagedQuery(both, staged.stages) if staged.stages else both)
 
 
-def _words_in(condition: Condition) -> tuple[Term, ...]:
+def _words_in(condition: Condition) -> tuple[Condition, ...]:
     """Return the words, phrases and expressions that a condition looks for, as tests of a message's text alone."""
     wanted = (term for term, is_positive in terms(condition) if is_positive and _searches_text(term))
     words = dict.fromkeys(replace(term, subject=Builtin.TEXT) for term in wanted)
     # What finds any letter and any digit, as `msg=*` and `.+` do, is not a word.
-    return tuple(word for word in words if not (word.accepts("x") and word.accepts("0")))
+    return tuple(cast("Condition", word) for word in words if not (word.accepts("x") and word.accepts("0")))
 
 
 def _searches_text(term: Term) -> bool:

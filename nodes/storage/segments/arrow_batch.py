@@ -122,8 +122,11 @@ class Batch(ABC):
         levels = self.levels()
         if not self.has_parts():
             return levels
-        is_later = pc.match_substring_regex(self.field(PART).cast(pa.string()), LATER_PART).fill_null(fill_value=False)
-        return pa.DictionaryArray.from_arrays(pc.if_else(is_later, None, levels.indices), levels.dictionary)
+        return pa.DictionaryArray.from_arrays(pc.if_else(self._later_parts(), None, levels.indices), levels.dictionary)
+
+    def _later_parts(self) -> pa.Array:
+        """Return whether each message is a later part of a long entry. The batch must have parts."""
+        return pc.match_substring_regex(pc.cast(self.field(PART), pa.string()), LATER_PART).fill_null(fill_value=False)
 
     def has_parts(self) -> bool:
         """Return True if a message, or one of its neighbours, is a part of a long entry."""

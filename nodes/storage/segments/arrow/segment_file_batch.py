@@ -15,7 +15,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
-from common.formats.entry_parts import LATER_PART, PART
 from common.protocol.log_message import Message
 from common.query.arrow.columns import constant, true_rows, widened
 from common.query.levels.log_level_from_fields import is_read
@@ -243,7 +242,7 @@ class FileBatch(Batch):
         stored = self._stored_levels()
         if not (stored.null_count and self.has_parts()):
             return stored
-        is_later = pc.match_substring_regex(self.field(PART).cast(pa.string()), LATER_PART).fill_null(fill_value=False)
+        is_later = self._later_parts()
         if not is_later.true_count:
             return stored
         fields = {name: column.filter(is_later) for name, column in self.level_columns().items()}
