@@ -104,7 +104,7 @@ def for_answer(
             return [correction]
     # Any finding makes the query suspicious, with one exception: most searches for errors omit 5xx lines. That finding
     # counts only if the query uses a plain `service` or `host`, because it may hide a finding about those.
-    is_suspicious = _PLAIN_SOURCE.search(text) if findings == [OmittedServerErrors()] else findings
+    is_suspicious = bool(_PLAIN_SOURCE.search(text) if findings == [OmittedServerErrors()] else findings)
 
     # An empty answer may come from `@service=nextcloud`, when that program's lines carry other service names.
     misses_program = has_matches is False and _misses_program(services, parameters, text, must_end)
