@@ -160,8 +160,9 @@ class GapWatch:
     def note_skipped(self, stream: Stream, end: int, receipt: Receipt) -> None:
         """Keep the receipt of a run with `--again` for the lines up to `end`, before the stream skips them."""
         query_id = self._query_id(self._file_queries.get(stream.pattern) or self._queries[""], "")
+        # The log may have been restored before that run or after it.
         self._receipts.add(receipt, sent_ranges.range_of_file(stream, end, query_id), may_follow_restore=True)
-        self._due_s, self._is_settled = self._clock(), False  # The log may have been restored since that run.
+        self._due_s, self._is_settled = self._clock(), False
 
     def check_if_due(self, post: Post, *, is_last_chance: bool = False) -> None:
         """Check the receipts if that is due, or if the run is about to end and the last attempt has failed."""

@@ -34,7 +34,8 @@ BEFORE_BACKUP_S, AFTER_BACKUP_S = 2.0, 10.0
 MAX_BACKUPS = 30
 # A token that is limited to topics gets encrypted (*sealed*) numbers, which are greater than any plain one. A later one
 # is greater than an earlier one, but only a server can tell whether the log has their records. After a restore, a later
-# number can stand for fewer records, so a span that may follow a restore is not joined to earlier ones before a check.
+# number can stand for fewer records. Joining keeps only the greater number, and would then hide the lost records. So a
+# span that may follow a restore stays apart from the earlier ones until they have been compared with the log.
 FIRST_SEALED_NUMBER = 2**64
 # In the state: the time since which all stored lines have receipts. It is 0 if they all do, and absent if none do.
 RECEIPTS_SINCE = "receipts since"
@@ -51,7 +52,8 @@ class Span:
     Attributes:
         number: orders the spans.
         gap_id: random if the log lacks some of its lines, and otherwise "".
-        may_follow_restore: a node has started just before it, and no comparison with the log has succeeded since.
+        may_follow_restore: the log may have been restored just before this span, and has not been compared with the
+            receipts since. Such a span is always in the state, and is not joined to earlier ones.
     """
 
     number: int
@@ -129,7 +131,10 @@ class Receipts:
         return self.since_s != 0 and all(span.until_s < self.since_s for span in earlier_spans)
 
     def add(self, receipt: Receipt | None, ranges: Ranges, *, may_follow_restore: bool = False) -> None:
-        """Note what a request has stored. `receipt` is None if the server has given none."""
+        """Note what a request has stored. `receipt` is None if the server has given none.
+
+        Set `may_follow_restore` if the log may have been restored since the previous request.
+        """
         now_s = self._now()
         if not receipt or self.since_s is None:
             self.since_s = now_s if receipt else None
@@ -139,7 +144,8 @@ class Receipts:
         span = Span(self._next_number(), now_s, now_s, receipt, ranges, may_follow_restore=may_follow_restore)
         self._recent.append(span)
         if may_follow_restore:
-            self._save_recent(len(self._recent))  # Otherwise, a kill would join it to the spans before it.
+            # After a kill, the next run would make one span of all that were only in memory.
+            self._save_recent(len(self._recent))
             return
         self._save_summary(span)
 
@@ -165,6 +171,7 @@ class Receipts:
                 for origin, number in span.receipt.items()
             )
 
+        # Whatever a restore has lost becomes a gap below, and gaps are never joined to other spans.
         for span in self._saved:
             if span.may_follow_restore:
                 span.may_follow_restore = False

@@ -128,7 +128,7 @@ def test_a_token_that_is_limited_to_topics_fills_its_gap_without_learning_a_coun
 def test_a_limited_token_notices_its_gap_after_it_has_sent_to_a_log_that_could_not_be_checked(
     host, log, monkeypatch, recent_s
 ):
-    """A facade that has just started names all origins in its receipt, and so also those that were cut short."""
+    """The receipts from after the restore must not hide those from before it, although they name the same origins."""
     monkeypatch.setattr(Access, "seal", lambda *_: Seal(b"key", is_needed=True))
     monkeypatch.setattr(delivery, "REQUEST_BYTES", 256)
     collect(host, 0)
@@ -140,9 +140,11 @@ def test_a_limited_token_notices_its_gap_after_it_has_sent_to_a_log_that_could_n
             log.restore(backup)
 
     with monkeypatch.context() as patch:
+        # Like a facade that has just started, this one names all origins. It cannot tell what the log holds.
         receipt = collector_handler._receipt
         patch.setattr(collector_handler, "_receipt", lambda _before, now, request: receipt((), now, request))
         patch.setattr(collector_gaps, "held_records", lambda *_: None)
+        # The run ends as if it was killed. With a `recent_s` of 0, it has joined all spans that it may join by then.
         patch.setattr(receipts.Receipts, "finish", lambda _receipts: None)
         patch.setattr(receipts, "RECENT_S", recent_s)
         patch.setattr(receipts, "AGE_SHARE", math.inf)
