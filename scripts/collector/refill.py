@@ -86,7 +86,7 @@ def _close_gaps(folder: Path, query: str, post: Post, send: Send, *, fills: bool
     reports = Reports(UnsavedState(folder))  # It only prints.
     gaps = _current_gaps(folder, post, query, reports)
     if not gaps:
-        reports.say("the log has all lines for which this collector has receipts, so there is nothing to do")
+        reports.say("this collector has no open gap, so there is nothing to do. A gap that --no-refill has left stays")
         return 0
 
     has_losses = False

@@ -118,7 +118,13 @@ class Machine:
             yield waited_s
             waited_s = max(waited_s + 1, self.now_s() - started_s)
 
-    def run(self, *command: str, variables: Mapping[str, str] | None = None, timeout_s: float | None = None) -> str:
+    def run(
+        self,
+        *command: str,
+        variables: Mapping[str, str] | None = None,
+        timeout_s: float | None = None,
+        with_stderr: bool = False,
+    ) -> str:
         """The output of a command. Secrets belong in `variables`, because every user can see the arguments.
 
         Raises:
@@ -142,9 +148,10 @@ class Machine:
             raise SetupError(f"cannot run {command[0]}: {error.strerror}") from error
         except subprocess.TimeoutExpired as error:
             raise SetupError(f"{command[0]} did not finish within {timeout_s} s") from error
+        whole_output = (ended.stdout + ended.stderr).strip()
         if ended.returncode:
-            raise SetupError(f"`{shlex.join(command)}` failed:\n{(ended.stdout + ended.stderr).strip()}")
-        return ended.stdout.strip()
+            raise SetupError(f"`{shlex.join(command)}` failed:\n{whole_output}")
+        return whole_output if with_stderr else ended.stdout.strip()
 
     def command_of(self, unit: str) -> str | None:
         """Return the last ExecStart of a unit and its drop-ins: "" if there is none, None without such a unit."""

@@ -129,7 +129,7 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
     if uses_receipts:
         plan.add(f"start {collector_service.UNIT}", partial(collector_service.start, machine))
         plan.add("send again what the log lacks", partial(_fill_gaps, machine, host))
-        summary = "The collector is running, and the log has its lines again."
+        summary = "The host and the collector are running."
     else:
         plan.add(f"start {collector_service.UNIT}, and wait until it has caught up", partial(_catch_up, machine, state))
         summary = "The collector is running, and continues from the positions of the backup."
@@ -143,11 +143,14 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
 
 
 def _fill_gaps(machine: Machine, host: LocalHost) -> None:
-    """Run `collect --refill` with the collector's connection. Raises SetupError, also if lines are lost for good."""
-    state = collector_service.state_folder(machine)
-    machine.run(
-        host.program, "collect", "--refill", "--state", state, variables=collector_service.read_variables(machine)
-    )
+    """Run `collect --refill` with the collector's connection, and show what it has sent and any warnings.
+
+    Raises SetupError, also if lines are lost permanently.
+    """
+    command = (host.program, "collect", "--refill", "--state", collector_service.state_folder(machine))
+    output = machine.run(*command, variables=collector_service.read_variables(machine), with_stderr=True)
+    for line in output.splitlines():
+        say(f"  {line}")
 
 
 def _list_saved_positions(machine: Machine, backup: str) -> list[SavedPositions]:

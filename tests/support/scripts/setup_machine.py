@@ -62,7 +62,7 @@ class FakeMachine(Machine):
     def sleep(self, seconds):
         pass
 
-    def run(self, *command, **_):
+    def run(self, *command, with_stderr=False, **_):
         self.commands.append(" ".join(command))
         match command[1:]:
             case ("cat", unit):
@@ -82,6 +82,8 @@ class FakeMachine(Machine):
                 return f"SECRET-{len(self.commands)}"
             case ("alerts", "add", name, *_):
                 self.rules.append(name)
+            case ("collect", "--refill", *_) if with_stderr:
+                return "threefold collect: 7 records stored"
         return self.journal if command[0] == "journalctl" else ""
 
 
