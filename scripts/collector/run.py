@@ -134,7 +134,11 @@ def _close_gaps(given: Connection, plan: Plan) -> int:
             _stop_at_signals(loop, stack)
             loop.run(once=True)
 
-    return refill.close_gaps(folder, partial(_ask_each_facade, connection), send, fills=plan.general.refill)
+    try:
+        return refill.close_gaps(folder, partial(_ask_each_facade, connection), send, fills=plan.general.refill)
+    except UnavailableError as error:
+        # The URLs may be the collector's. Given the cause, the command line would advise on its own default server.
+        raise UnavailableError(f"{error}. Run this command again when the server answers") from None
 
 
 def _stop_at_signals(loop: "_Loop", stack: ExitStack) -> None:

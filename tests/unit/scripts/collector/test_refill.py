@@ -15,7 +15,10 @@ from facade.auth.read_position_encryption import Seal
 from facade.ingest.api import collector_gaps, collector_handler
 from scripts.client import Error
 from scripts.collector import delivery, find_continuing_file, log_gaps, receipts, refill
+from scripts.collector.log_binding import LOG
 from scripts.collector.state import State
+from scripts.launcher.free_ports import free_addresses
+from tests.support.commands import threefold
 from tests.support.facade import MemorySystem
 from tests.support.scripts import reread_handover
 from tests.support.scripts.reread_handover import lines
@@ -339,6 +342,21 @@ def test_a_refill_does_not_report_success_for_a_running_collector_that_notices_n
     monkeypatch.setattr(refill, "NOTICE_S", 0)
     with closing(State(host.state)), pytest.raises(Error, match="has not noticed"):
         host.collect(refill=True)
+
+
+@pytest.mark.usefixtures("restored")
+def test_a_refill_names_the_collectors_stopped_server_and_not_the_default_one(host, monkeypatch):
+    url = f"http://{free_addresses(1)[0]}"
+    monkeypatch.delenv("FACADE_URL", raising=False)
+    with closing(State(host.state)) as state:
+        state.set(LOG, state.load(LOG) | {"urls": [url]})
+        state.finish()
+
+    result = threefold("collect", "--refill", "--state", host.state)
+
+    assert 1 == result.returncode
+    assert f"{url}: connection refused" in result.stderr
+    assert "Run this command again" in result.stderr
 
 
 def test_a_refill_needs_a_collectors_folder_and_takes_no_other_options(host):
