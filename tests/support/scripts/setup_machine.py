@@ -82,9 +82,7 @@ class FakeMachine(Machine):
                 return f"SECRET-{len(self.commands)}"
             case ("alerts", "add", name, *_):
                 self.rules.append(name)
-            case ("collect", "--refill", *_) if with_stderr:
-                return "threefold collect: 7 records stored"
-        return self.journal if command[0] == "journalctl" else ""
+        return self.journal if command[0] == "journalctl" or with_stderr else ""
 
 
 @pytest.fixture

@@ -174,6 +174,7 @@ def test_a_collector_with_receipts_from_before_the_backup_is_not_rewound_but_fil
         state.set(RECEIPTS_SINCE, 2)
         state.finish()
     restore(installed, 2_500)
+    installed.journal = "threefold collect: 7 records stored"
     assert "7 records stored" in run("--refill --yes")
     assert 3_000 == offset(installed)
     assert installed.commands[-1].endswith(f"collect --refill --state {collector_service.STATE}")
