@@ -62,7 +62,7 @@ class FakeMachine(Machine):
     def sleep(self, seconds):
         pass
 
-    def run(self, *command, **_):
+    def run(self, *command, with_stderr=False, **_):
         self.commands.append(" ".join(command))
         match command[1:]:
             case ("cat", unit):
@@ -82,7 +82,7 @@ class FakeMachine(Machine):
                 return f"SECRET-{len(self.commands)}"
             case ("alerts", "add", name, *_):
                 self.rules.append(name)
-        return self.journal if command[0] == "journalctl" else ""
+        return self.journal if command[0] == "journalctl" or with_stderr else ""
 
 
 @pytest.fixture

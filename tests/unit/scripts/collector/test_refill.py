@@ -15,7 +15,10 @@ from facade.auth.read_position_encryption import Seal
 from facade.ingest.api import collector_gaps, collector_handler
 from scripts.client import Error
 from scripts.collector import delivery, find_continuing_file, log_gaps, receipts, refill
+from scripts.collector.log_binding import LOG
 from scripts.collector.state import State
+from scripts.launcher.free_ports import free_addresses
+from tests.support.commands import threefold
 from tests.support.facade import MemorySystem
 from tests.support.scripts import reread_handover
 from tests.support.scripts.reread_handover import lines
@@ -128,7 +131,7 @@ def test_a_token_that_is_limited_to_topics_fills_its_gap_without_learning_a_coun
 def test_a_limited_token_notices_its_gap_after_it_has_sent_to_a_log_that_could_not_be_checked(
     host, log, monkeypatch, recent_s
 ):
-    """A facade that has just started names all origins in its receipt, and so also those that were cut short."""
+    """The receipts from after the restore must not hide those from before it, although they name the same origins."""
     monkeypatch.setattr(Access, "seal", lambda *_: Seal(b"key", is_needed=True))
     monkeypatch.setattr(delivery, "REQUEST_BYTES", 256)
     collect(host, 0)
@@ -140,9 +143,11 @@ def test_a_limited_token_notices_its_gap_after_it_has_sent_to_a_log_that_could_n
             log.restore(backup)
 
     with monkeypatch.context() as patch:
+        # Like a facade that has just started, this one names all origins. It cannot tell what the log holds.
         receipt = collector_handler._receipt
         patch.setattr(collector_handler, "_receipt", lambda _before, now, request: receipt((), now, request))
         patch.setattr(collector_gaps, "held_records", lambda *_: None)
+        # The run ends as if it was killed. With a `recent_s` of 0, it has joined all spans that it may join by then.
         patch.setattr(receipts.Receipts, "finish", lambda _receipts: None)
         patch.setattr(receipts, "RECENT_S", recent_s)
         patch.setattr(receipts, "AGE_SHARE", math.inf)
@@ -337,6 +342,21 @@ def test_a_refill_does_not_report_success_for_a_running_collector_that_notices_n
     monkeypatch.setattr(refill, "NOTICE_S", 0)
     with closing(State(host.state)), pytest.raises(Error, match="has not noticed"):
         host.collect(refill=True)
+
+
+@pytest.mark.usefixtures("restored")
+def test_a_refill_names_the_collectors_stopped_server_and_not_the_default_one(host, monkeypatch):
+    url = f"http://{free_addresses(1)[0]}"
+    monkeypatch.delenv("FACADE_URL", raising=False)
+    with closing(State(host.state)) as state:
+        state.set(LOG, state.load(LOG) | {"urls": [url]})
+        state.finish()
+
+    result = threefold("collect", "--refill", "--state", host.state)
+
+    assert 1 == result.returncode
+    assert f"{url}: connection refused" in result.stderr
+    assert "Run this command again" in result.stderr
 
 
 def test_a_refill_needs_a_collectors_folder_and_takes_no_other_options(host):
