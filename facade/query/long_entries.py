@@ -148,6 +148,21 @@ def joined(parts: Sequence[Message]) -> Message:
     return first._replace(msg=text)
 
 
+def moved_field(parts: Sequence[Message], name: str) -> str | None:
+    """Return the value of a field that was too large and has moved into the text, or None if none is recognised.
+
+    The moved fields begin a part of their own, so only the first of them can be told from a line such as `user: ann`
+    in the text. Nothing marks its end, so the value includes any further ones.
+    """
+    label = f"{name}: "
+    texts = with_line_ends([part.msg for part in parts])
+    for index in range(1, len(parts)):
+        follows_end_of_text = texts[index - 1] != parts[index - 1].msg  # Only there has a line break been added.
+        if follows_end_of_text and texts[index].startswith(label):
+            return "".join(texts[index:]).removeprefix(label)
+    return None
+
+
 def _is_interleaved(client: Client, parts: Sequence[Message], timing: Timing) -> bool:
     """True if a run of parts directly follows an unfinished entry, or directly precedes the rest of one."""
     if len(parts) == 1:

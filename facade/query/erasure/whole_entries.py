@@ -10,7 +10,7 @@ from functools import partial
 from typing import NamedTuple
 
 from common import ids
-from common.formats.entry_parts import ENTRY, PART, number_of
+from common.formats.entry_parts import ENTRY, number_of
 from common.protocol.log_message import Message, canonical, fields_of
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
 from common.protocol.search import TREE_CHARACTERS, Search
@@ -107,7 +107,7 @@ class MatchingEntries:
         is_complete = long_entries.is_complete(parts)
         excludes = not all(is_positive for _, is_positive in self._terms)
         may_be_erased = is_complete or has_hash or not excludes
-        entry = _JoinedEntry(parts)
+        entry = _JoinedEntry(parts, _field_names(term for term, _ in self._terms))
         run = partial(offloaded, self._client.scheduler, search_cost(self._query.search) * entry.characters)
         is_erased = may_be_erased and run(partial(is_found, entry, self._staged))
 
@@ -153,14 +153,19 @@ class MatchingEntries:
 
 
 class _JoinedEntry(DecodedMessage):
-    """An entry with the text of all its parts. Its level, kind and pattern are those of the first, as in every view."""
+    """An entry with the text of all its parts. Its level, kind and pattern are those of the first, as in every view.
 
-    def __init__(self, parts: Sequence[Message]) -> None:
-        first = parts[0]
-        super().__init__(long_entries.joined_text(parts), long_entries.joined(parts).fields, first.topic, first.id)
-        # If the first part is missing, a later one stands in. Its number would hide the level that it repeats.
-        fields = {name: value for name, value in fields_of(first.fields).items() if name != PART}
-        self._first = DecodedMessage(first.msg, canonical(fields), first.topic, first.id)
+    If one of the `tested_fields` has moved into the text, it is a field again.
+    """
+
+    def __init__(self, parts: Sequence[Message], tested_fields: Iterable[str]) -> None:
+        first = parts[0]  # If the real first part is missing, a later one stands in.
+        fields = long_entries.joined(parts).fields
+        for name in tested_fields:
+            if name not in fields_of(fields) and (value := long_entries.moved_field(parts, name)) is not None:
+                fields = canonical({**fields_of(fields), name: value})
+        super().__init__(long_entries.joined_text(parts), fields, first.topic, first.id)
+        self._first = DecodedMessage(first.msg, first.fields, first.topic, first.id)
         self.level = self._first.level
         self._later = [DecodedMessage("", part.fields) for part in parts[1:]]
 
@@ -228,9 +233,10 @@ def _in_some_part(condition: Condition) -> Condition:
     """Return a condition that at least one part of an entry meets, if the joined entry meets the given one."""
     leaves = [term for term, _ in terms(condition)]
     if not any(map(_reads_text, leaves)):
-        # The first part has the fields of the entry, but perhaps only an excerpt of a large one.
-        names = dict.fromkeys(term.subject for term in leaves if isinstance(term.subject, str))
-        return Or((condition, *(Contains(name, GAP) for name in names)))
+        # The first part has the fields of the entry, but a large one has moved into the text, or left an excerpt.
+        names = _field_names(leaves)
+        moved = (Contains(Builtin.TEXT, folded(f"{name}: ")) for name in names)
+        return Or((condition, *moved, *(Contains(name, GAP) for name in names)))
 
     match condition:
         case Or(operands):
@@ -247,6 +253,10 @@ def _in_some_part(condition: Condition) -> Condition:
             middle = len(word) // 2
             return Or((condition, Contains(Builtin.TEXT, word[:middle]), Contains(Builtin.TEXT, word[middle:])))
     return EVERYTHING
+
+
+def _field_names(leaves: Iterable[Term]) -> list[str]:
+    return list(dict.fromkeys(term.subject for term in leaves if isinstance(term.subject, str)))
 
 
 def _reads_text(term: Term) -> bool:

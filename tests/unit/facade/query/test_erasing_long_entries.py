@@ -137,11 +137,33 @@ def test_a_condition_on_a_trace_reads_more_than_its_excerpt(http):
     assert [] == stored(http)
 
 
+def test_a_condition_on_a_field_that_has_moved_into_the_text_is_tested(http):
+    send(http, ship({"msg": "user: ada\n" * 7_000}))  # A part begins like a moved field.
+    send(http, ship({"msg": "request", "body": "word " * 20_000 + "bob@example.org"}))
+    others = stored(http)
+    send(http, ship({"msg": "request", "body": "word " * 20_000 + "ada@example.org"}))
+
+    assert 0 == erase(http, "user=*ada*")["messages"]
+    assert 0 == erase(http, "request -body=*example.org*")["messages"]
+    erase(http, "body=*ada@example.org*")
+    assert others == stored(http)
+
+
 def store_parts(system, *rows, **fields):
     """Store parts of one time, given as (the end of the id, the part's number, its text)."""
     system.store(
         [Message(ids.id_at(TIME_NS, end), text, canonical({PART: part, **fields})) for end, part, text in rows]
     )
+
+
+@pytest.mark.parametrize("query", ["level=error deadlock", "deadlock level=error", "level=error", "-level=info"])
+def test_an_erasure_by_level_needs_no_level_in_later_parts(system, http, query):
+    """A node of the previous release gives them none."""
+    store_parts(system, (0, "1/2", "ERROR in "), (1, "2/2", "a deadlock"), **{ENTRY: "a1"})
+    store_parts(system, (2, "1/2", "INFO no "), (3, "2/2", "deadlock"), **{ENTRY: "b2"})
+
+    erase(http, query)
+    assert ["INFO no ", "deadlock"] == [text for text, _, _ in stored(http)]
 
 
 def test_equal_entries_whose_parts_alternate_are_all_erased(system, http):
