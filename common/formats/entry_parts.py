@@ -7,11 +7,13 @@ ordinary field `level`. `common.query.conditions.counting_entries` keeps them fr
 import re
 from collections.abc import Iterable, Mapping
 
+from common.protocol.log_message import Message, fields_of
+
 LONGEST_ENTRY_BYTES = 1_000_000  # limit on the text of all parts of an entry, unless the collector has sent it
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the entry is in a later request
 ENTRY = "threefold.entry"  # a hash that all parts of an entry share; older parts lack it
 LATER_PART = "^(?:[2-9]|[1-9][0-9]+)/"  # matches the value of PART in all parts but the first; also valid for RE2
-ANY_PART = "^([1-9][0-9]{0,9})/"  # the same for all parts
+ANY_PART = "^([1-9][0-9]{0,9})/"  # matches it in every part, and captures the number
 
 _NUMBER = re.compile(ANY_PART)
 
@@ -22,8 +24,12 @@ def number_of(fields: Mapping[str, object]) -> int:
     return int(match[1]) if match else 0
 
 
+def is_part(message: Message) -> bool:
+    return PART in message.fields and number_of(fields_of(message.fields)) > 0
+
+
 def may_have_part(encoded_fields: Iterable[str]) -> bool:
-    """False if none of some messages is a part. It takes their fields as JSON, and is much faster than parsing that."""
+    """Check without parsing whether any of some messages, given by their fields as JSON, may be a part."""
     return PART in "".join(encoded_fields)
 
 

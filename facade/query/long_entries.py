@@ -12,7 +12,7 @@ import uuid
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from common import ids
-from common.formats.entry_parts import ANY_PART, ENTRY, PART, number_of, total_of
+from common.formats.entry_parts import ANY_PART, ENTRY, PART, is_part, number_of, total_of
 from common.protocol.log_message import FieldValue, Message, canonical, fields_of
 from common.protocol.requests_and_replies import Page, Read
 from common.query.conditions.condition_tree import And, Condition, Contains, Equals, Regex
@@ -31,10 +31,6 @@ MOST_UNHASHED_PARTS = 4_096  # One request has fewer, so no certain part has an 
 PAGE_PARTS = 16  # So many are read at once, which is up to 2 MB.
 
 IS_PART = And((Contains(PART, ""), Regex(PART, ANY_PART)))  # The first term lets indexes rule out most segments.
-
-
-def is_part(message: Message) -> bool:
-    return PART in message.fields and number_of(fields_of(message.fields)) > 0
 
 
 def parts_of(

@@ -31,8 +31,8 @@ from common.query.conditions.condition_tree import (
 )
 from common.query.grouping.group_by_dimensions import RECORD_KEY, RECORD_KIND
 from common.query.labels.loki_labels import label_of
-from common.query.pipelines.pipeline_plans import StagedQuery, required_conditions
-from common.query.protocol.search import CACHED_SEARCHES, encoded_search, staged_of
+from common.query.pipelines.pipeline_plans import required_conditions
+from common.query.protocol.search import CACHED_SEARCHES, staged_of, with_condition
 
 FIRST_OR_WHOLE = Not(Regex(PART, LATER_PART))
 
@@ -68,14 +68,8 @@ def counted(search: Search, groups: Collection[Subject] = (), filters: Iterable[
 @functools.lru_cache(maxsize=CACHED_SEARCHES)
 def each_entry_once(search: Search) -> Search:
     """Narrow a search to the messages that count, for a list of the examples behind a count."""
-    narrowed = _narrowed(search, counted(search))
+    narrowed = with_condition(search, counted(search))
     return narrowed if len(narrowed.tree) <= TREE_CHARACTERS else search
-
-
-def _narrowed(search: Search, condition: Condition) -> Search:
-    staged = staged_of(search)
-    both = And((staged.condition, condition))
-    return encoded_search(StagedQuery(both, staged.stages) if staged.stages else both)
 
 
 def _words_in(condition: Condition) -> tuple[Condition, ...]:

@@ -58,6 +58,13 @@ def stages_of(search: Search) -> tuple[RowStage, ...]:
     return staged_of(search).stages
 
 
+def with_condition(search: Search, condition: Condition) -> Search:
+    """Narrow a search by a condition on the stored messages, which is tested before its stages."""
+    staged = staged_of(search)
+    both = And((staged.condition, condition))
+    return encoded_search(StagedQuery(both, staged.stages) if staged.stages else both)
+
+
 @functools.lru_cache(maxsize=CACHED_SEARCHES)
 def search_cost(search: Search) -> int:
     """The worst-case work for one byte of a message; see `common.query.conditions.search_cost_limits`."""

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from common import config
 from common.errors import ServiceError
-from common.formats.entry_parts import PART, number_of
+from common.formats.entry_parts import is_part
 from common.protocol.log_message import FIELDS_BYTES, MOST_FIELDS, Message, canonical, content_bytes, fields_of
 from common.query.values.text_normalisation import SPELLINGS
 from facade.client.client import Client
@@ -98,7 +98,7 @@ def _entries(messages: Iterable[Message]) -> Iterator[tuple[list[Message], bool]
     held: list[Message] = []
     held_bytes = 0
     for message in messages:
-        if PART not in message.fields or not number_of(fields_of(message.fields)):
+        if not is_part(message):
             yield [message], True
             continue
         held.append(message)

@@ -36,6 +36,7 @@ from common.errors import (
     UnavailableError,
     without_pattern,
 )
+from common.formats.entry_parts import is_part
 from common.protocol.log_message import UUID, Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
 from common.query.conditions import bare_numbers
@@ -50,7 +51,7 @@ from facade.api import incomplete_answers, json_body, middleware, query_string, 
 from facade.api.health_and_status import NO_STORE
 from facade.client.client import Client
 from facade.json_nesting import check_nesting
-from facade.query import long_entries, search_params
+from facade.query import search_params
 from facade.query.advisor import other_spellings, query_checks, query_text_checks
 from facade.query.advisor.findings import UrlSpelling, hint_of
 from facade.query.advisor.query_checks import SearchOutcome
@@ -480,7 +481,7 @@ def _newest_first(
     client: Client, matches: _Matches, timing: Timing, must_end: Callable[[], bool]
 ) -> Generator[Message, None, None]:
     """Yield the matches but long entries, newest first. The log is searched again only if the sample lacks some."""
-    sampled = [message for message in matches.sample if not long_entries.is_part(message)]
+    sampled = [message for message in matches.sample if not is_part(message)]
     if matches.short <= len(sampled):
         yield from sampled
         return

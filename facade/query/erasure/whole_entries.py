@@ -31,9 +31,8 @@ from common.query.conditions.condition_tree import (
     terms,
 )
 from common.query.conditions.message_matching import DecodedMessage
-from common.query.pipelines.pipeline_plans import StagedQuery
 from common.query.pipelines.single_message_stages import is_found, matched_subjects
-from common.query.protocol.search import encoded_search, search_cost, staged_of
+from common.query.protocol.search import encoded_search, search_cost, staged_of, with_condition
 from common.query.values.text_normalisation import folded
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
@@ -177,9 +176,7 @@ class _JoinedEntry(DecodedMessage):
 
 def without_parts(search: Search) -> Search:
     """Narrow a search to the messages that are whole entries."""
-    staged = staged_of(search)
-    condition = And((staged.condition, Not(long_entries.IS_PART)))
-    return encoded_search(StagedQuery(condition, staged.stages) if staged.stages else condition)
+    return with_condition(search, Not(long_entries.IS_PART))
 
 
 def in_requests(entries: Iterable[MatchedEntry]) -> Iterator[list[str]]:

@@ -129,7 +129,7 @@ class Batch(ABC):
         return pc.match_substring_regex(pc.cast(self.field(PART), pa.string()), LATER_PART).fill_null(fill_value=False)
 
     def has_parts(self) -> bool:
-        """Return True if a message, or one of its neighbours, is a part of a long entry."""
+        """Return True if a message may be a part of a long entry, because the batch has the column PART."""
         return self.field(PART) is not None
 
     def level_columns(self) -> dict[str, pa.Array]:
