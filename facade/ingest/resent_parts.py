@@ -127,7 +127,7 @@ def prepared_in_upload(items: Iterable[Item], prepared: Prepare) -> Iterator[Ite
             continue
         held += _single_records(item) if has_parts else [item]
         held_records += len(item.texts) if isinstance(item, DecodedBatch | ExactBatch) else 1
-        # Rather stop between two entries.
+        # A further part may belong to an entry that is held, so the limit is higher while parts keep coming.
         if held_records > (2 * HELD_RECORDS if has_parts else HELD_RECORDS):
             yield from _with_prepared_parts(held, prepared)
             held = []
@@ -202,7 +202,8 @@ def _refitted_run(
     if added := piece_count(texts[-1], most_bytes) - 1:
         last = first.number + len(run) - 1
         link = hash_of(replace(run[0], key=str(first.position), text="".join(texts)))
-        totals = [last + added] * (len(run) - 1) + [last] if is_whole else ["?"] * len(run)  # see `Divider.parts`
+        # The last part still names itself as the last, so that `Divider.parts` gives its pieces the new total.
+        totals = [last + added] * (len(run) - 1) + [last] if is_whole else ["?"] * len(run)
         all_fields = [
             {**fields, PART: f"{number}/{total}", ENTRY: link}
             for number, fields, total in zip(itertools.count(first.number), all_fields, totals)

@@ -368,7 +368,7 @@ class _RecordSecrets:
                 Edit(max(edit.start - start, 0), min(edit.end, end) - start, 0, edit.replacement)
                 for edit in edits[first:last]
             ]
-            # The previous range has the mask already. But no message is left empty.
+            # A secret that began earlier has its mask there. It gets another only if this range would be empty.
             if clipped and edits[first].start < start and edits[first].end < end:
                 clipped[0] = clipped[0]._replace(replacement="")
             yield self._masks.applied(text[start:end], clipped)

@@ -60,7 +60,7 @@ class ImportMasker:
         contents = {part.id: (part.msg, part.fields) for part in results}
         stored = {part.id: (part.msg, part.fields) for part in client.find_all(sorted(entry_ids))}
 
-        # The entry is stored with other masks, or an earlier import has had only some of its parts. Add the others.
+        # Stored parts differ if they had other masks, or were imported without the rest. Keep them, and add the rest.
         known = []
         if any(content != contents[part_id] for part_id, content in stored.items()):
             results = self._pipelines[entry[0].topic].imported(entry, self._steps, without=stored)
@@ -68,7 +68,8 @@ class ImportMasker:
                 part._replace(msg=stored[part.id][0], fields=stored[part.id][1]) for part in entry if part.id in stored
             ]
 
-        # An erasure has kept the ids of the entry, but not the new ones. Storing a part shows whether there was one.
+        # If the entry was erased, the nodes refuse its ids, but would take the added parts, whose ids are new. So store
+        # one of the old parts first, and leave out the added ones if it does not appear.
         old = [part for part in results if part.id in entry_ids]
         if len(old) < len(results):
             (outcome,) = client.append_all(old[-1:])

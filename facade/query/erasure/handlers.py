@@ -94,8 +94,8 @@ class _Matches:
         query: the search, with a range that ends with the newest match.
         sample: the newest ones.
         by_topic: how many messages would be erased in each topic that has any, with all parts of long entries.
-        short: the number of those that are not parts.
-        entries: the long entries.
+        short: the number of matches that are stored as one message.
+        entries: the matches that are stored in parts.
         warning: says that some parts of long entries may stay, or is "".
     """
 
@@ -480,7 +480,7 @@ def _count_by_topic(
 def _newest_first(
     client: Client, matches: _Matches, timing: Timing, must_end: Callable[[], bool]
 ) -> Generator[Message, None, None]:
-    """Yield the matches but long entries, newest first. The log is searched again only if the sample lacks some."""
+    """Yield the short matches, newest first. The log is searched again only if the sample lacks some."""
     sampled = [message for message in matches.sample if not is_part(message)]
     if matches.short <= len(sampled):
         yield from sampled

@@ -88,7 +88,7 @@ class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", renam
     partial: (
         Annotated[FurtherMatches, Meta(description="Those with a number of the query inside a longer one")] | UnsetType
     ) = UNSET
-    found: Annotated[int, Meta(description="The same with each long entry once, if different")] | UnsetType = UNSET
+    found: Annotated[int, Meta(description="The matching records, if some are in several parts")] | UnsetType = UNSET
     warning: Annotated[str, Meta(description="What may stay: parts, or a missing host's matches")] | UnsetType = UNSET
 
 

@@ -59,7 +59,7 @@ class MatchingEntries:
     Attributes:
         entries: the result of `find`, the oldest first.
         sample: a part of each of the last `sample_size` entries.
-        uncertain: an id of each entry that may match, and keep some of its parts.
+        uncertain: an id for each entry that may match, but whose parts could not all be found.
     """
 
     def __init__(self, client: Client, query: Query, sample_size: int, timing: Timing) -> None:
@@ -110,7 +110,7 @@ class MatchingEntries:
         run = partial(offloaded, self._client.scheduler, search_cost(self._query.search) * entry.characters)
         is_erased = may_be_erased and run(partial(is_found, entry, self._staged))
 
-        if not is_complete and (is_erased or run(partial(self._has_trace_of_match, entry, parts))):
+        if not is_complete and (is_erased or run(partial(self._may_match_if_complete, entry, parts))):
             self.uncertain.append(candidate.id)
         if is_erased:
             subjects = run(partial(matched_subjects, entry, self._staged))
@@ -133,8 +133,8 @@ class MatchingEntries:
                 other_ids.add(part.id)
         return [by_number[number] for number in sorted(by_number)], own_ids | other_ids
 
-    def _has_trace_of_match(self, entry: DecodedMessage, parts: Sequence[Message]) -> bool:
-        """True if an incomplete entry has something that the query requires, or ends or begins within such a word."""
+    def _may_match_if_complete(self, entry: DecodedMessage, parts: Sequence[Message]) -> bool:
+        """True if an incomplete entry meets a term of the query, or begins or ends in the middle of a searched word."""
         required = [term for term, is_positive in self._terms if is_positive]
         if not required or any(map(entry.passes, required)):
             return True

@@ -104,7 +104,7 @@ def _needs_numbers(reducer: Reducer[Any]) -> bool:
 
 def _counts_of(reducer: Reducer[Any], part: PartIndex) -> _PartCounts | None:
     """Return a part's counts under each of the reducer's conditions, or None unless cubes can give them all."""
-    if part.may_have_parts():  # A cube counts each part of a long entry.
+    if part.may_have_long_entries():  # A cube counts each part of a long entry.
         return None
     by_condition = []
     for counter in _counters(reducer).values():

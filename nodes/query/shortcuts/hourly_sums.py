@@ -58,7 +58,7 @@ def _count_whole_hours(snapshot: Snapshot, request: ScanRequest) -> Counted | No
 
 
 def _lack_parts(snapshot: Snapshot, totals: list[_Total]) -> bool:
-    """Return True if it is known, or quickly found, that some hours have no part of a long entry. They must ascend."""
+    """Check within CHECK_S that none of these hours has a part of a long entry. `totals` must be in time order."""
     unchecked = deque(total for total in totals if total not in _without_parts)
     if not unchecked:
         return True
@@ -69,7 +69,7 @@ def _lack_parts(snapshot: Snapshot, totals: list[_Total]) -> bool:
     ends_s = time.monotonic() + CHECK_S
     after = ids.previous(ids.first_id(unchecked[0][0] * HOUR_MS))
     before = just_above(last_id_of(unchecked[-1][0]))
-    tests = PartTests(may_match=PartIndex.may_have_parts)
+    tests = PartTests(may_match=PartIndex.may_have_long_entries)
     for portion in snapshot.portions(after, before, reads_texts=False, reads_all=True, shortcuts=tests):
         if any(batch.has_parts() for batch in portion.batches):
             return False

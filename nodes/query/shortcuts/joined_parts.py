@@ -76,7 +76,7 @@ def _join(scan: Scan, batches: list[Batch]) -> list[Batch] | None:
         The id is "" if the part must not be joined with others, and the fields are [] if it cannot be wrapped at all.
         """
         index = part.index
-        if not (index and part.is_whole_part) or index.may_have_parts() or scan.reducer.is_summarised(index):
+        if not (index and part.is_whole_part) or index.may_have_long_entries() or scan.reducer.is_summarised(index):
             return "", []
         present = [name for name in plan.fields if not index.lacks(name)]
         if not all(map(part.has_dictionary, present)):

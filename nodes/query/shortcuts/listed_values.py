@@ -32,7 +32,7 @@ def _lists_all(reducer: Reducer[Any], part: PartIndex) -> bool | None:
     request = reducer.request
     if not isinstance(request, Survey) or request.search or request.name in FROM_FIELDS:
         return None
-    if part.may_have_parts():  # The index counts each part of a long entry.
+    if part.may_have_long_entries():  # The index counts each part of a long entry.
         return None
     if request.name:
         return part.lacks(request.name) or bool(_listed(request, part, request.name)) or None

@@ -230,11 +230,11 @@ class FileBatch(Batch):
 
     def has_parts(self) -> bool:
         """Ask the index first. If it has too many names of fields to tell, it learns the answer here."""
-        if self.index and not self.index.may_have_parts():
+        if self.index and not self.index.may_have_long_entries():
             return False
         has_parts = super().has_parts()
         if self.index and self.is_whole_part and not has_parts:
-            self.index.confirm_no_parts()
+            self.index.confirm_no_long_entries()
         return has_parts
 
     def levels(self) -> pa.Array:

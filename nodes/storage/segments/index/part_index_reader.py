@@ -109,12 +109,12 @@ class PartIndex:
         """Return True if each message has a field."""
         return field in self.entry.fields and self.values(field).messages == self.entry.length
 
-    def may_have_parts(self) -> bool:
+    def may_have_long_entries(self) -> bool:
         """Return False if it is known that no message is a part of a long entry."""
         if PART in self.entry.fields or self.entry.overflow_names is not None:
             return not self.lacks(PART)
-        # The names of the other fields are too many to be listed, but a part's number has a form of its own.
-        return not self.is_proven("no parts", lambda: not self.may_match_normalised("^0/[0?]$", OVERFLOW_COLUMN))
+        # The fields without a column are too many to be listed. So look for a value such as 2/3 or 2/?, normalised.
+        return not self.is_proven("no long entries", lambda: not self.may_match_normalised("^0/[0?]$", OVERFLOW_COLUMN))
 
     def levels(self) -> Collection[str]:
         """Return the levels that its messages may have."""
@@ -123,7 +123,7 @@ class PartIndex:
     def has_current_levels(self) -> bool:
         """Check whether the stored log levels are known to equal those that this release would derive."""
         if self.entry.level_rules == RULES:
-            return not self.may_have_parts()  # The levels of later parts are not stored.
+            return not self.may_have_long_entries()  # The levels of later parts are not stored.
         return self.is_proven("current levels", self._proves_levels)
 
     # Colours
@@ -394,9 +394,9 @@ class PartIndex:
         """Note that the levels of all rows were derived again, and that none has changed."""
         self.confirm("current levels")
 
-    def confirm_no_parts(self) -> None:
+    def confirm_no_long_entries(self) -> None:
         """Note that all rows were read, and that none is a part of a long entry."""
-        self.confirm("no parts")
+        self.confirm("no long entries")
 
     def preload(self) -> int:
         """Load the small sections that most searches need into the cache, and return the bytes that they take."""
