@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from common import ids
 from common.formats.entry_parts import ANY_PART, ENTRY, PART, is_part, number_of, total_of
-from common.protocol.log_message import FieldValue, Message, canonical, fields_of
+from common.protocol.log_message import FieldValue, Message, canonical, fields_of, text_bytes
 from common.protocol.requests_and_replies import Page, Read
 from common.query.conditions.condition_tree import And, Condition, Contains, Equals, Regex
 from common.query.protocol.search import encoded_search
@@ -153,8 +153,11 @@ def moved_field(parts: Sequence[Message], name: str) -> str | None:
     label = f"{name}: "
     texts = with_line_ends([part.msg for part in parts])
     for index in range(1, len(parts)):
-        follows_end_of_text = texts[index - 1] != parts[index - 1].msg  # Only there has a line break been added.
-        if follows_end_of_text and texts[index].startswith(label):
+        if not texts[index].startswith(label):
+            continue
+        # The entry's own text has ended if the previous part needs a line break, or is too short to have been cut.
+        previous = parts[index - 1].msg
+        if texts[index - 1] != previous or 2 * text_bytes(previous) < text_bytes(parts[index].msg):
             return "".join(texts[index:]).removeprefix(label)
     return None
 

@@ -141,7 +141,8 @@ def test_a_condition_on_a_field_that_has_moved_into_the_text_is_tested(http):
     send(http, ship({"msg": "user: ada\n" * 7_000}))  # A part begins like a moved field.
     send(http, ship({"msg": "request", "body": "word " * 20_000 + "bob@example.org"}))
     others = stored(http)
-    send(http, ship({"msg": "request", "body": "word " * 20_000 + "ada@example.org"}))
+    for text in ("request", "request: "):
+        send(http, ship({"msg": text, "body": "word " * 20_000 + "ada@example.org"}))
 
     assert 0 == erase(http, "user=*ada*")["messages"]
     assert 0 == erase(http, "request -body=*example.org*")["messages"]
