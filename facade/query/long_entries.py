@@ -12,8 +12,8 @@ import uuid
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from common import ids
-from common.formats.entry_parts import ANY_PART, ENTRY, PART, number_of, total_of
-from common.protocol.log_message import FieldValue, Message, canonical, fields_of
+from common.formats.entry_parts import ANY_PART, ENTRY, PART, is_part, number_of, total_of
+from common.protocol.log_message import FieldValue, Message, canonical, fields_of, text_bytes
 from common.protocol.requests_and_replies import Page, Read
 from common.query.conditions.condition_tree import And, Condition, Contains, Equals, Regex
 from common.query.protocol.search import encoded_search
@@ -31,10 +31,6 @@ MOST_UNHASHED_PARTS = 4_096  # One request has fewer, so no certain part has an 
 PAGE_PARTS = 16  # So many are read at once, which is up to 2 MB.
 
 IS_PART = And((Contains(PART, ""), Regex(PART, ANY_PART)))  # The first term lets indexes rule out most segments.
-
-
-def is_part(message: Message) -> bool:
-    return PART in message.fields and number_of(fields_of(message.fields)) > 0
 
 
 def parts_of(
@@ -146,6 +142,24 @@ def joined(parts: Sequence[Message]) -> Message:
             fields[name] = text[start + len(label) : end]
             return first._replace(msg=text[:start] + text[end:], fields=canonical(fields))
     return first._replace(msg=text)
+
+
+def moved_field(parts: Sequence[Message], name: str) -> str | None:
+    """Return the value of a field that was too large and has moved into the text, or None if none is recognised.
+
+    The moved fields begin a part of their own, so only the first of them can be told from a line such as `user: ann`
+    in the text. Nothing marks its end, so the value includes any further ones.
+    """
+    label = f"{name}: "
+    texts = with_line_ends([part.msg for part in parts])
+    for index in range(1, len(parts)):
+        if not texts[index].startswith(label):
+            continue
+        # The entry's own text has ended if the previous part needs a line break, or is too short to have been cut.
+        previous = parts[index - 1].msg
+        if texts[index - 1] != previous or 2 * text_bytes(previous) < text_bytes(parts[index].msg):
+            return "".join(texts[index:]).removeprefix(label)
+    return None
 
 
 def _is_interleaved(client: Client, parts: Sequence[Message], timing: Timing) -> bool:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import NamedTuple
 
 from common import ids
-from common.formats.entry_parts import ENTRY, PART, number_of
+from common.formats.entry_parts import ENTRY, number_of
 from common.protocol.log_message import Message, canonical, fields_of
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
 from common.protocol.search import TREE_CHARACTERS, Search
@@ -31,9 +31,8 @@ from common.query.conditions.condition_tree import (
     terms,
 )
 from common.query.conditions.message_matching import DecodedMessage
-from common.query.pipelines.pipeline_plans import StagedQuery
 from common.query.pipelines.single_message_stages import is_found, matched_subjects
-from common.query.protocol.search import encoded_search, search_cost, staged_of
+from common.query.protocol.search import encoded_search, search_cost, staged_of, with_condition
 from common.query.values.text_normalisation import folded
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
@@ -60,7 +59,7 @@ class MatchingEntries:
     Attributes:
         entries: the result of `find`, the oldest first.
         sample: a part of each of the last `sample_size` entries.
-        uncertain: an id of each entry that may match, and keep some of its parts.
+        uncertain: an id for each entry that may match, but whose parts could not all be found.
     """
 
     def __init__(self, client: Client, query: Query, sample_size: int, timing: Timing) -> None:
@@ -107,11 +106,11 @@ class MatchingEntries:
         is_complete = long_entries.is_complete(parts)
         excludes = not all(is_positive for _, is_positive in self._terms)
         may_be_erased = is_complete or has_hash or not excludes
-        entry = _JoinedEntry(parts)
+        entry = _JoinedEntry(parts, _field_names(term for term, _ in self._terms))
         run = partial(offloaded, self._client.scheduler, search_cost(self._query.search) * entry.characters)
         is_erased = may_be_erased and run(partial(is_found, entry, self._staged))
 
-        if not is_complete and (is_erased or run(partial(self._has_trace_of_match, entry, parts))):
+        if not is_complete and (is_erased or run(partial(self._may_match_if_complete, entry, parts))):
             self.uncertain.append(candidate.id)
         if is_erased:
             subjects = run(partial(matched_subjects, entry, self._staged))
@@ -134,8 +133,8 @@ class MatchingEntries:
                 other_ids.add(part.id)
         return [by_number[number] for number in sorted(by_number)], own_ids | other_ids
 
-    def _has_trace_of_match(self, entry: DecodedMessage, parts: Sequence[Message]) -> bool:
-        """True if an incomplete entry has something that the query requires, or ends or begins within such a word."""
+    def _may_match_if_complete(self, entry: DecodedMessage, parts: Sequence[Message]) -> bool:
+        """True if an incomplete entry meets a term of the query, or begins or ends in the middle of a searched word."""
         required = [term for term, is_positive in self._terms if is_positive]
         if not required or any(map(entry.passes, required)):
             return True
@@ -153,14 +152,19 @@ class MatchingEntries:
 
 
 class _JoinedEntry(DecodedMessage):
-    """An entry with the text of all its parts. Its level, kind and pattern are those of the first, as in every view."""
+    """An entry with the text of all its parts. Its level, kind and pattern are those of the first, as in every view.
 
-    def __init__(self, parts: Sequence[Message]) -> None:
-        first = parts[0]
-        super().__init__(long_entries.joined_text(parts), long_entries.joined(parts).fields, first.topic, first.id)
-        # If the first part is missing, a later one stands in. Its number would hide the level that it repeats.
-        fields = {name: value for name, value in fields_of(first.fields).items() if name != PART}
-        self._first = DecodedMessage(first.msg, canonical(fields), first.topic, first.id)
+    If one of the `tested_fields` has moved into the text, it is a field again.
+    """
+
+    def __init__(self, parts: Sequence[Message], tested_fields: Iterable[str]) -> None:
+        first = parts[0]  # If the real first part is missing, a later one stands in.
+        fields = long_entries.joined(parts).fields
+        for name in tested_fields:
+            if name not in fields_of(fields) and (value := long_entries.moved_field(parts, name)) is not None:
+                fields = canonical({**fields_of(fields), name: value})
+        super().__init__(long_entries.joined_text(parts), fields, first.topic, first.id)
+        self._first = DecodedMessage(first.msg, first.fields, first.topic, first.id)
         self.level = self._first.level
         self._later = [DecodedMessage("", part.fields) for part in parts[1:]]
 
@@ -172,9 +176,7 @@ class _JoinedEntry(DecodedMessage):
 
 def without_parts(search: Search) -> Search:
     """Narrow a search to the messages that are whole entries."""
-    staged = staged_of(search)
-    condition = And((staged.condition, Not(long_entries.IS_PART)))
-    return encoded_search(StagedQuery(condition, staged.stages) if staged.stages else condition)
+    return with_condition(search, Not(long_entries.IS_PART))
 
 
 def in_requests(entries: Iterable[MatchedEntry]) -> Iterator[list[str]]:
@@ -228,9 +230,10 @@ def _in_some_part(condition: Condition) -> Condition:
     """Return a condition that at least one part of an entry meets, if the joined entry meets the given one."""
     leaves = [term for term, _ in terms(condition)]
     if not any(map(_reads_text, leaves)):
-        # The first part has the fields of the entry, but perhaps only an excerpt of a large one.
-        names = dict.fromkeys(term.subject for term in leaves if isinstance(term.subject, str))
-        return Or((condition, *(Contains(name, GAP) for name in names)))
+        # The first part has the fields of the entry, but a large one has moved into the text, or left an excerpt.
+        names = _field_names(leaves)
+        moved = (Contains(Builtin.TEXT, folded(f"{name}: ")) for name in names)
+        return Or((condition, *moved, *(Contains(name, GAP) for name in names)))
 
     match condition:
         case Or(operands):
@@ -247,6 +250,10 @@ def _in_some_part(condition: Condition) -> Condition:
             middle = len(word) // 2
             return Or((condition, Contains(Builtin.TEXT, word[:middle]), Contains(Builtin.TEXT, word[middle:])))
     return EVERYTHING
+
+
+def _field_names(leaves: Iterable[Term]) -> list[str]:
+    return list(dict.fromkeys(term.subject for term in leaves if isinstance(term.subject, str)))
 
 
 def _reads_text(term: Term) -> bool:
