@@ -1,9 +1,12 @@
 """A limited mark covers a crash with its logged copy, and no other crash. Open and hidden add up."""
 
+import itertools
 import random
+from unittest.mock import Mock
 
 import pytest
 
+from common.error_tracking import messages_of_one_failure
 from common.error_tracking.marks import limited_lines
 from common.query.error_tracking import sentry_fields as names
 from tests.support.facades.logged_copies import HOUR_S, TEMPLATE, TRACE, Shop
@@ -105,6 +108,16 @@ def test_a_host_is_ignored_by_the_name_that_only_a_copy_of_another_kind_has(shop
     assert http.simulate_get("/v1/error", params={"kind": TEMPLATE}).json["state"] == "ignored"
 
 
+def test_the_query_of_an_open_row_excludes_the_route_that_is_ignored_and_no_other(shop):
+    crash(shop, -600, "/cart/tea", logged=False)
+    crash(shop, -599, "/cart/tea", logged=False)
+    shop.log(-598, f"{TRACE}\n    at handle (/app/views.js:9:1)", env="production", **{"http.route": "/cart/tea"})
+    shop.mark("ignored", only={"route": "/cart/tea"})
+
+    (row,) = shop.rows()
+    assert shop.found(row["query"]) == row["messages"] == 2
+
+
 def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
     monkeypatch.setattr(limited_lines, "MOST_MESSAGES_BY_TRACE", 5)
     for number in range(9):
@@ -113,6 +126,17 @@ def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
 
     assert open_and_hidden(shop) == [6, 3]
     assert open_and_hidden(shop, "messages") == [9, 3]
+
+
+def test_lines_with_names_in_their_paths_are_not_compared_with_every_event(shop, monkeypatch):
+    for number, name in enumerate(map("".join, itertools.product("klmnopqrst", repeat=2))):
+        crash(shop, -200 + number, f"/cart/{name}", sent=number % 2, clue="heading")
+    shop.mark("ignored", only=CHECKOUT)
+    comparisons = Mock(wraps=messages_of_one_failure.contradict)
+    monkeypatch.setattr(messages_of_one_failure, "contradict", comparisons)
+
+    assert [row["occurrences"] for row in shop.rows()] == [100]
+    assert 0 < comparisons.call_count < 500
 
 
 @pytest.mark.parametrize("seed", range(6))
