@@ -7,7 +7,7 @@ that, so that `contradict` is true only for the messages of different failures.
 
 import functools
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import unquote
@@ -123,21 +123,11 @@ def make_comparable(reports: Sequence[Report]) -> None:
 
     # A path that no event has may be one that an event spells differently.
     sent_paths = {path for report in sent for path in report.clues.paths}
-    by_last_segment = defaultdict[str, list[str]](list)
-    for path in sorted(sent_paths):
-        by_last_segment[path.rpartition("/")[2]].append(path)
-
-    @functools.cache
-    def with_spellings(paths: frozenset[str]) -> frozenset[str]:
-        spellings = set(paths)
-        for path in paths:
-            candidates = (*by_last_segment[path.rpartition("/")[2]], *by_last_segment["*"])
-            spellings.update(other for other in candidates if _may_be_same(path, other))
-        return frozenset(spellings)
-
+    spellings_of = functools.cache(_PathsByEnding(sent_paths).fitting)
     for report in logged:
-        if sent_paths.isdisjoint(report.clues.paths):
-            report.clues = report.clues._replace(paths=with_spellings(report.clues.paths))
+        paths = report.clues.paths
+        if paths and sent_paths.isdisjoint(paths):
+            report.clues = report.clues._replace(paths=paths.union(*map(spellings_of, paths)))
 
 
 def contradict(first: Clues, second: Clues) -> bool:
@@ -192,8 +182,23 @@ def _paths_of(route: str | None, heading: str | None, url: str | None) -> frozen
     return frozenset(path for path in (route, heading, url_path) if path and path.startswith("/"))
 
 
-def _may_be_same(path: str, events_path: str) -> bool:
-    """True if a line's path fits the end of an event's. It may lack the prefix under which its site is mounted."""
-    segments, events_segments = path.split("/")[1:], events_path.split("/")[1:]
-    pairs = zip(reversed(segments), reversed(events_segments), strict=False)
-    return len(segments) <= len(events_segments) and all(other in (segment, "*") for segment, other in pairs)
+class _PathsByEnding:
+    """A tree of events' paths that branches by their segments, from the last to the first."""
+
+    def __init__(self, paths: Iterable[str] = ()) -> None:
+        self._paths: list[str] = []  # all that end with the segments which lead to this branch
+        self._branches = defaultdict[str, _PathsByEnding](_PathsByEnding)
+        for path in paths:
+            branch = self
+            for segment in reversed(path.split("/")[1:]):
+                branch = branch._branches[segment]
+                branch._paths.append(path)
+
+    def fitting(self, path: str) -> list[str]:
+        """Return the paths whose end a line's path fits. It may lack the prefix under which its site is mounted."""
+        branches = [self]
+        for segment in reversed(path.split("/")[1:]):
+            branches = [
+                branch._branches[name] for branch in branches for name in {segment, "*"} if name in branch._branches
+            ]
+        return [fitting for branch in branches for fitting in branch._paths]

@@ -22,6 +22,8 @@ from common.error_tracking.failure_clues import Clues, Report, are_from_differen
 from common.error_tracking.logged_copies import WINDOW_MS, runs_of
 from common.error_tracking.marks.error_states import Occurrences, Sender
 
+_OTHER_PATH = frozenset({"?"})  # stands for the paths of a copy if no original has any of them
+
 
 def count_once(reports: Sequence[Report], is_preferred: Callable[[Occurrences], object]) -> list[int]:
     """Return the number of failures in each row.
@@ -47,10 +49,10 @@ def share_limit_values(reports: Sequence[Report], is_covered: Callable[[Occurren
     for burst in bursts:
         partners = {original: copy for copy, original, _ in burst.pairs}
         links = [(original, copy) for copy, original in burst.links]
-        _take_values(partners, links, burst.spare_originals, burst.copies, is_covered)
+        _take_values(partners, links, burst.spare_originals, (burst.originals, burst.copies), is_covered)
     for burst in bursts:
         partners = {copy: original for copy, original, _ in burst.pairs}
-        _take_values(partners, burst.links, burst.spare_copies, burst.originals, is_covered)
+        _take_values(partners, burst.links, burst.spare_copies, (burst.copies, burst.originals), is_covered)
 
 
 _Classes = dict[Clues, list[Report]]  # the rows that have the same clues
@@ -96,13 +98,10 @@ def _bursts(reports: Sequence[Report]) -> Iterator[_Burst]:
 
 
 def _paired(
-    run: Iterable[Report], sender: Sender, unpaired: dict[Report, int], *, traces_differ: bool, are_foreign: bool
+    run: Sequence[Report], sender: Sender, unpaired: dict[Report, int], *, traces_differ: bool, are_foreign: bool
 ) -> _Burst:
     """Pair as many messages as possible, and take them from `unpaired`."""
-    burst = _Burst({}, {}, [], [], set(), set())
-    for report in run:
-        classes = burst.copies if report.lines.sender is sender else burst.originals
-        classes.setdefault(report.clues, []).append(report)
+    burst = _Burst(*_copies_and_originals(run, sender), [], [], set(), set())
 
     # Paths can be as many as the messages, so an index spares comparing each with each.
     by_path = defaultdict[str, list[Clues]](list)
@@ -135,6 +134,28 @@ def _paired(
     return burst
 
 
+def _copies_and_originals(run: Sequence[Report], sender: Sender) -> tuple[_Classes, _Classes]:
+    """Group the rows of `sender`, and those of the better senders, by their clues.
+
+    A copy keeps only the paths that some original has. Otherwise the lines of /cart/tea, /cart/jam and so on would each
+    be compared with all events of the route /cart/*.
+    """
+    originals: _Classes = {}
+    for report in run:
+        if report.lines.sender is not sender:
+            originals.setdefault(report.clues, []).append(report)
+    known_paths = {path for clues in originals for path in clues.paths}
+
+    copies: _Classes = {}
+    for report in run:
+        if report.lines.sender is sender:
+            clues = report.clues
+            if clues.paths:
+                clues = clues._replace(paths=clues.paths & known_paths or _OTHER_PATH)
+            copies.setdefault(clues, []).append(report)
+    return copies, originals
+
+
 def _in_order(
     copies: Iterable[Report], originals: Iterable[Report], unpaired: dict[Report, int]
 ) -> Iterator[tuple[Report, Report, int]]:
@@ -156,15 +177,17 @@ def _take_values(
     partners: dict[Report, Report],
     links: Sequence[tuple[Clues, Clues]],
     spare: set[Clues],
-    other_side: _Classes,
+    sides: tuple[_Classes, _Classes],
     is_covered: Callable[[Occurrences], object],
 ) -> None:
-    """Let one side of a burst take the values of its `partners`. Each link begins with the clues of that side."""
+    """Let the first of a burst's `sides` take the values of its `partners`. Each link begins with that side's clues."""
+    own_side, other_side = sides
     # A partner that a spare message could have had as well proves nothing.
     doubtful = {other for clues, other in links if clues in spare}
     doubtful.update(clues for clues, rows in other_side.items() if not all(is_covered(row.lines) for row in rows))
-    unsure = {clues for clues, other in links if other in doubtful}
+    unsure_clues = {clues for clues, other in links if other in doubtful}
+    unsure = {report for clues in unsure_clues for report in own_side[clues]}
     for report, partner in partners.items():
-        if report.clues not in unsure and not is_covered(report.lines):
+        if report not in unsure and not is_covered(report.lines):
             event = partner.lines if partner.lines.is_sent and not report.lines.is_sent else report.lines.event
             report.lines = report.lines._replace(event=event, partner_values=partner.lines.all_limit_values)

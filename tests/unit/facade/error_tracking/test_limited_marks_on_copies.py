@@ -1,9 +1,12 @@
 """A limited mark covers a crash with its logged copy, and no other crash. Open and hidden add up."""
 
+import itertools
 import random
+from unittest.mock import Mock
 
 import pytest
 
+from common.error_tracking import messages_of_one_failure
 from common.error_tracking.marks import limited_lines
 from common.query.error_tracking import sentry_fields as names
 from tests.support.facades.logged_copies import HOUR_S, TEMPLATE, TRACE, Shop
@@ -113,6 +116,17 @@ def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
 
     assert open_and_hidden(shop) == [6, 3]
     assert open_and_hidden(shop, "messages") == [9, 3]
+
+
+def test_lines_with_names_in_their_paths_are_not_compared_with_every_event(shop, monkeypatch):
+    for number, name in enumerate(map("".join, itertools.product("klmnopqrst", repeat=2))):
+        crash(shop, -200 + number, f"/cart/{name}", sent=number % 2, clue="heading")
+    shop.mark("ignored", only=CHECKOUT)
+    comparisons = Mock(wraps=messages_of_one_failure.contradict)
+    monkeypatch.setattr(messages_of_one_failure, "contradict", comparisons)
+
+    assert [row["occurrences"] for row in shop.rows()] == [100]
+    assert 0 < comparisons.call_count < 500
 
 
 @pytest.mark.parametrize("seed", range(6))
