@@ -37,13 +37,20 @@ from common.error_tracking.marks.mark_storage import MarkScope
 from common.error_tracking.marks.search_conditions import narrowed_search
 from common.error_tracking.messages_of_one_failure import count_once, share_limit_values
 from common.protocol.search import NO_SEARCH
+from common.query.error_tracking import sentry_fields
+from common.query.grouping.group_by_dimensions import TRACE
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.pipelines.expressions import Dimension, Value
+from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.syntax.parser import parse, parse_table
 
 # With fewer clues, more lines stay open, but the failures still add up.
-MOST_MESSAGES_BY_TRACE = 20_000  # Each of these takes a row, also because they are read in short steps.
+MOST_MESSAGES_BY_TRACE = 20_000  # Each of these may take a row, also because they are read in short steps.
 MOST_MESSAGES_BY_PATH = 100_000  # Each of these may take a row, if the paths have names in them.
+
+_COPIES_WITH_TRACES = encoded_search(parse(f"-{sentry_fields.FINGERPRINT}=* {TRACE}=*"))
+_COUNT = encoded_plan(parse_table("| stats count()").plan)
 
 _Error = tuple[MarkScope, str]  # a scope and a key
 
@@ -111,7 +118,10 @@ def _read_and_pair(
     size = sum(lines.messages for lines in nearby if lines.scope.service in services)
     sources: Sequence[str]
     if size <= MOST_MESSAGES_BY_TRACE:
-        sources = failure_clues.ALL_SOURCES
+        # Nearly every event has a trace id of its own, and so would take a row. That is useless unless copies have ids.
+        answer = yield _narrowed(replace(surroundings, search=_COPIES_WITH_TRACES, plan=_COUNT), rows)
+        copies_have_traces = any(count for (count,) in answer.rows())
+        sources = failure_clues.ALL_SOURCES if copies_have_traces else failure_clues.PLACES_AND_PATHS
         step_ms = fine_step_ms(step_ms)
     else:
         sources = failure_clues.PLACES_AND_PATHS if size <= MOST_MESSAGES_BY_PATH else failure_clues.PLACES
