@@ -61,7 +61,7 @@ _TRAILING_IDS = lazy_regex(r"(?: [\w.]*id=<#>)+$")
 # The SDK's own log of an exception counts as an event, because it has the same environment and release.
 _FIELDS_OF_EVENTS = sentry_fields.ENVIRONMENT, sentry_fields.RELEASE, sentry_fields.TEMPLATE, sentry_fields.FINGERPRINT
 EVENTS = encoded_search(parse(" OR ".join(f"{name}=*" for name in _FIELDS_OF_EVENTS)))
-_COUNT = encoded_plan(parse_table("| stats count()").plan)
+COUNT_PLAN = encoded_plan(parse_table("| stats count()").plan)
 _COUNT_BY_SERVICE = encoded_plan(parse_table(f"| stats count(), count({sentry_fields.REQUEST_URL}) by @service").plan)
 EVENTS_OF_REQUESTS = f"{sentry_fields.FINGERPRINT}=* {sentry_fields.REQUEST_URL}=*"
 _FAILED_REQUESTS = encoded_search(parse(f"{STATUS} = {CRASH_STATUS} OR ({EVENTS_OF_REQUESTS})"))
@@ -91,18 +91,16 @@ def follow_events(
     matters: Callable[[Occurrences], bool],
     *,
     step_ms: int = 0,
-    by_sender: bool = True,
     other_events: Iterable[Occurrences] = (),
 ) -> Reads[list[Occurrences]]:
     """Return `occurrences` with `Occurrences.event` set for the copies. A row is divided if only some lines are copies.
 
     Args:
-        occurrences: the rows of a table from `occurrences_plan`.
+        occurrences: the rows of a table from `occurrences_plan`, by sender.
         search: that table's search. Lines also follow the events that it does not match.
         matters: tells whether the caller needs the environment and the release of some lines. Other lines are examined
             only if they may be copies of an event with a quote. So usually nothing is read.
         step_ms: that table's step, which no row of the result crosses.
-        by_sender: whether that table tells events from lines.
         other_events: further events whose quotes count.
     """
     known_events = [row for row in itertools.chain(occurrences, other_events) if row.is_event]
@@ -134,7 +132,7 @@ def follow_events(
     runs = runs_of((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
     for rows, is_doubtful in _batches(runs, set(doubtful)):
         if is_doubtful:
-            result += yield from _read_closely(rows, quotes, search, fine_step_ms(step_ms), by_sender=by_sender)
+            result += yield from _read_closely(rows, quotes, search, fine_step_ms(step_ms))
         else:
             decided += rows
     for lines in decided:
@@ -235,12 +233,7 @@ def _sole_cause(rows: Iterable[Occurrences]) -> list[Occurrences]:
 
 
 def _read_closely(
-    doubtful: list[Occurrences],
-    quotes: Mapping[_Error, list[str]],
-    search: Search,
-    step_ms: int,
-    *,
-    by_sender: bool,
+    doubtful: list[Occurrences], quotes: Mapping[_Error, list[str]], search: Search, step_ms: int
 ) -> Reads[list[Occurrences]]:
     """Read the doubtful rows again, in steps so short that an event is near enough to every line of its step."""
     from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
@@ -266,7 +259,7 @@ def _read_closely(
     origins = {lines.origin for lines in mixed}
     result = [lines for lines in result if lines.origin not in origins]
     lines_search = narrowed_search(search, condition_for(mixed))
-    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, by_sender=by_sender)):
+    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms)):
         if lines.origin in origins:
             result += events.copies(lines) if events.cover(lines) else [lines]
     return result
@@ -452,7 +445,7 @@ def condition_for(rows: Iterable[Occurrences]) -> Condition:
 def _has_events_near(rows: Sequence[Occurrences]) -> Reads[bool]:
     """Check whether any SDK has sent anything around the time of these rows. Without SDKs, indexes answer at once."""
     after, before = id_bounds(min(map(_first_ms, rows)) - WINDOW_MS, max(row.last_ms for row in rows) + WINDOW_MS)
-    answer = yield Tabulate(after=after, before=before, search=EVENTS, plan=_COUNT)
+    answer = yield Tabulate(after=after, before=before, search=EVENTS, plan=COUNT_PLAN)
     return any(count for (count,) in answer.rows())
 
 
@@ -463,10 +456,8 @@ def id_bounds(first_ms: int, last_ms: int) -> tuple[str, str]:
     return after, before
 
 
-def _read(
-    search: Search, first_ms: int, last_ms: int, step_ms: int, *, by_sender: bool = True
-) -> Reads[list[Occurrences]]:
-    plan = occurrences_plan(step_ms, by_sender=by_sender)
+def _read(search: Search, first_ms: int, last_ms: int, step_ms: int) -> Reads[list[Occurrences]]:
+    plan = occurrences_plan(step_ms, by_sender=True)
     after, before = id_bounds(first_ms, last_ms)
     answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
     return list(occurrences_from_rows(plan, answer.rows()))

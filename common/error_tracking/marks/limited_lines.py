@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from common.error_tracking import failure_clues
 from common.error_tracking.failure_clues import Report
 from common.error_tracking.logged_copies import (
+    COUNT_PLAN,
     WINDOW_MS,
     Reads,
     condition_for,
@@ -43,14 +44,13 @@ from common.query.grouping.time_buckets import trend_step_ms
 from common.query.pipelines.expressions import Dimension, Value
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Tabulate, encoded_plan
-from common.query.syntax.parser import parse, parse_table
+from common.query.syntax.parser import parse
 
 # With fewer clues, more lines stay open, but the failures still add up.
 MOST_MESSAGES_BY_TRACE = 20_000  # Each of these may take a row, also because they are read in short steps.
 MOST_MESSAGES_BY_PATH = 100_000  # Each of these may take a row, if the paths have names in them.
 
 _COPIES_WITH_TRACES = encoded_search(parse(f"-{sentry_fields.FINGERPRINT}=* {TRACE}=*"))
-_COUNT = encoded_plan(parse_table("| stats count()").plan)
 
 _Error = tuple[MarkScope, str]  # a scope and a key
 
@@ -119,7 +119,7 @@ def _read_and_pair(
     sources: Sequence[str]
     if size <= MOST_MESSAGES_BY_TRACE:
         # Nearly every event has a trace id of its own, and so would take a row. That is useless unless copies have ids.
-        answer = yield _narrowed(replace(surroundings, search=_COPIES_WITH_TRACES, plan=_COUNT), rows)
+        answer = yield _narrowed(replace(surroundings, search=_COPIES_WITH_TRACES, plan=COUNT_PLAN), rows)
         copies_have_traces = any(count for (count,) in answer.rows())
         sources = failure_clues.ALL_SOURCES if copies_have_traces else failure_clues.PLACES_AND_PATHS
         step_ms = fine_step_ms(step_ms)
