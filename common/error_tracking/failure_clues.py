@@ -24,7 +24,7 @@ from common.query.records.service_and_host import source_of
 from common.query.stages.extract import Extract
 from common.query.values.value_shapes import shape_of
 
-FOREIGN_TRACES = 5  # see `are_from_different_tracers`
+FOREIGN_TRACES = 5  # If two senders each have this many trace ids and share none, they use different tracers.
 
 # Flask and Django log a crash below a heading that names the path of its request.
 _HEADING_FIELD = "threefold.heading"

@@ -274,15 +274,16 @@ class _Events:
         self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
         self._longest_ms = Counter[_Error]()
         rows = sorted(rows, key=_first_ms)
-        keys_by_quote = defaultdict[_Error, list[str]](list)
+        # If events have a line's own exception, its words decide, and no quote does. A quote lacks the words, so it
+        # would let "cannot charge the card" follow the event of "cannot load the widget".
+        copy_keys = defaultdict[_Error, list[str]](list)  # by the scope, and the quote or the key of their events
         for (scope, key), fitting in {**quotes, **_same_exceptions(self._rows, rows)}.items():
-            for quote in fitting:
-                keys_by_quote[scope, quote].append(key)
+            for quote_or_key in fitting:
+                copy_keys[scope, quote_or_key].append(key)
         for row in rows:
-            for key in {
-                row.key,
-                *(key for name in (row.quote, row.key) for key in keys_by_quote.get((row.scope, name), ())),
-            }:
+            by_quote = copy_keys.get((row.scope, row.quote), ())
+            by_words = copy_keys.get((row.scope, row.key), ())
+            for key in {row.key, *by_quote, *by_words}:
                 error = row.scope, key
                 if error in self._rows:
                     self._rows[error].append(row)

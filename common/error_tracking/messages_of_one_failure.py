@@ -100,7 +100,15 @@ def _bursts(reports: Sequence[Report]) -> Iterator[_Burst]:
 def _paired(
     run: Sequence[Report], sender: Sender, unpaired: dict[Report, int], *, traces_differ: bool, are_foreign: bool
 ) -> _Burst:
-    """Pair as many messages as possible, and take them from `unpaired`."""
+    """Pair as many messages of `sender` as possible with those of better senders, and take both from `unpaired`.
+
+    Args:
+        run: the rows of both sides, without a pause of more than WINDOW_MS.
+        sender: the side of the copies.
+        unpaired: for each row, the number of its messages that have no partner yet.
+        traces_differ: no trace id occurs on both sides, so two messages that both have one contradict each other.
+        are_foreign: the sides get their ids from different tracers, so such messages may be paired all the same.
+    """
     burst = _Burst(*_copies_and_originals(run, sender), [], [], set(), set())
 
     # Paths can be as many as the messages, so an index spares comparing each with each.

@@ -61,7 +61,7 @@ def _by_priority(most_frequent_first: list[CountedError]) -> list[CountedError]:
     places = {}  # for each row, its section and the number of rows that its services have before it in there
     rows_so_far = Counter[tuple[int, frozenset[str | None]]]()
     for row in most_frequent_first:
-        section = [row.back, row.new, True].index(True)
+        section = _section_of(row)
         sender = section, frozenset(row.services)
         places[row] = section, rows_so_far[sender]
         rows_so_far[sender] += 1
@@ -73,3 +73,9 @@ def _by_priority(most_frequent_first: list[CountedError]) -> list[CountedError]:
         return is_flood and turn >= SCREEN_ROWS, section, turn if section in crowded_sections else 0
 
     return sorted(most_frequent_first, key=position)
+
+
+def _section_of(row: CountedError) -> int:
+    if row.back:
+        return 0
+    return 1 if row.new else 2

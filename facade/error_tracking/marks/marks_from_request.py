@@ -202,7 +202,9 @@ def _sparing_parts(
     if any(is_own):
         body = replace(body, excepted=(*body.excepted, body.kind + kind_details.ALL_PARTS))
     if body.kind + kind_details.ALL_PARTS in body.excepted and any(may_have_words(lines.key) for lines in all_lines):
-        body = replace(body, excepted=(*body.excepted, body.kind))  # See `marks_on_words.py`.
+        # The mark's own kind among its exceptions says that the parts with a program's own words are spared too. It
+        # does not spare the kind itself; see `marks_on_words.py`.
+        body = replace(body, excepted=(*body.excepted, body.kind))
     spares_parts = any(is_own) and not all(is_own)
     return body, [replace(mark, spares_parts=spares_parts) for mark in marks]
 
