@@ -24,7 +24,7 @@ from common.error_tracking.failure_counts import failure_trend, failures_by_row,
 from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
-from common.error_tracking.marks.mark_limits import DIMENSION_OF
+from common.error_tracking.marks.mark_limits import DIMENSION_OF, MarkLimit
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.message_kind_hashes import hash_of
 from common.error_tracking.marks.search_conditions import exact_service_term, narrowed_search, service_term, value_term
@@ -453,7 +453,9 @@ class ErrorSearch:
         mark = self._verdicts.mark_of(lines) if lines.all_limit_values else None
         if not (mark and mark.only):
             return ""
-        term = value_term(DIMENSION_OF[mark.only.by], dict(lines.all_limit_values)[mark.only.by])
+        # Lines may have two values for one limit, their own and their event's.
+        value = next(value for name, value in lines.all_limit_values if MarkLimit.of(name, value) == mark.only)
+        term = value_term(DIMENSION_OF[mark.only.by], value)
         if mark.environment is None:
             return term
         return f"({term} {value_term(ENVIRONMENT, mark.environment or None)})"

@@ -108,6 +108,16 @@ def test_a_host_is_ignored_by_the_name_that_only_a_copy_of_another_kind_has(shop
     assert http.simulate_get("/v1/error", params={"kind": TEMPLATE}).json["state"] == "ignored"
 
 
+def test_the_query_of_an_open_row_excludes_the_route_that_is_ignored_and_no_other(shop):
+    crash(shop, -600, "/cart/tea", logged=False)
+    crash(shop, -599, "/cart/tea", logged=False)
+    shop.log(-598, f"{TRACE}\n    at handle (/app/views.js:9:1)", env="production", **{"http.route": "/cart/tea"})
+    shop.mark("ignored", only={"route": "/cart/tea"})
+
+    (row,) = shop.rows()
+    assert shop.found(row["query"]) == row["messages"] == 2
+
+
 def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
     monkeypatch.setattr(limited_lines, "MOST_MESSAGES_BY_TRACE", 5)
     for number in range(9):
