@@ -30,11 +30,12 @@ from common.formats.lines.catalog import FormatCatalog
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
 from common.query.conditions.condition_tree import HasElement, Or
-from common.query.error_tracking import classify_record, kind_details
+from common.query.error_tracking import classify_record, kind_details, own_words
 from common.query.grouping.group_by_dimensions import PATTERN, RECORD_KIND
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.levels.log_levels import LEVELS
 from common.query.pipelines.pipeline_plans import StagedQuery
+from common.query.protocol.partial_count_encoding import FormCount
 from common.query.protocol.summary_requests import Classified, Classify
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers import message_templates
@@ -116,6 +117,14 @@ def parse(
     )
 
 
+def _forms_with_words(reply: Classified) -> Iterable[FormCount]:
+    """Return the forms of a reply, each once. The keys of kinds get the program's own words back."""
+    if not reply.words:
+        return reply.forms
+    pairs = zip(reply.forms, reply.words, strict=True)
+    return (count._replace(form=own_words.appended(count.form, words)) for count, words in pairs)
+
+
 class _LimitedMerger(Merger[Classified]):
     """A merger that ends its scan when that has brought too many different forms.
 
@@ -181,7 +190,7 @@ class _FormMerger(_LimitedMerger):
             for tally in self._paced(self.tallies.values()):
                 tally.trend = _sum_trends([tally.trend], step_ms)
 
-        for form_count in self._paced(reply.forms):
+        for form_count in self._paced(_forms_with_words(reply)):
             if form_count.form not in self.tallies:
                 self.tallies[form_count.form] = PatternTally()
                 self._count_new(form_count.form)
@@ -205,7 +214,7 @@ class _FirstTimeMerger(_LimitedMerger):
     def add(self, reply: Classified) -> None:
         """Keep the earliest time of each form."""
         super().add(reply)
-        for form_count in self._paced(reply.forms):
+        for form_count in self._paced(_forms_with_words(reply)):
             if form_count.form not in self.first_ms:
                 self._count_new(form_count.form)
             self.first_ms[form_count.form] = min(
@@ -229,7 +238,7 @@ class _HistoryMerger(Merger[Classified]):
         Once `earlier` has reached its memory limit, a further form is added only if it is in `_unseen`, the recent
         forms that the history has not shown yet, because that decides whether it is new. Any other sets `lacks_forms`.
         """
-        for form, messages, level, *_ in self._paced(reply.forms):
+        for form, messages, level, *_ in self._paced(_forms_with_words(reply)):
             if known := self.earlier.get(form):
                 self.earlier[form] = Seen(known.messages + messages, max(known.level, level))
             elif form in self._unseen or not _is_full(len(self.earlier), self._characters):

@@ -168,12 +168,15 @@ class Classified(BaseScanReply, frozen=True, kw_only=True):
     """The forms of all matches that a node has scanned.
 
     Attributes:
-        forms: each once.
+        forms: the key of a kind lacks the program's own words here, so it may occur several times. A facade that knows
+            no words adds those up, and so gets the kinds that its marks are for.
         step_ms: the length of the steps of their trends.
+        words: those of each of the `forms`, or nothing if none has any; see `common.query.error_tracking.own_words`.
     """
 
     forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]
     step_ms: Annotated[int, Meta(ge=1)]
+    words: Annotated[tuple[str, ...], Meta(max_length=REPLY_FORMS)] = ()
 
 
 class Sampled(BaseScanReply, frozen=True, kw_only=True):

@@ -28,7 +28,7 @@ from common.error_tracking.marks.mark_limits import DIMENSION_OF, MarkLimit
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.message_kind_hashes import hash_of
 from common.error_tracking.marks.search_conditions import exact_service_term, narrowed_search, service_term, value_term
-from common.query.error_tracking import classify_record
+from common.query.error_tracking import classify_record, own_words
 from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.levels.log_levels import LEVELS
@@ -206,6 +206,7 @@ class ErrorSearch:
             unlisted_keys = self._by_own_key(self._unlisted).keys()
 
         parts = defaultdict[str, dict[str, PatternTally]](dict)  # by the key in the list, and then by their own
+        unmatched = []
         for key, tally in self._paced(tallies.items()):
             listed = listed_by_own_key.get(key, [])
             row_keys = {lines.key for lines in listed}
@@ -216,11 +217,26 @@ class ErrorSearch:
                     of_row = (lines for lines in self._paced(listed) if lines.key == row_key)
                     parts[row_key][key] = _tally_of(of_row, self._step_ms)
             elif key not in unlisted_keys and not self._lists_hidden:
-                # The second query did not find this kind, because during an upgrade two nodes may classify a line
-                # differently. No mark is known for it, so it counts as open.
-                parts[key][key] = tally
+                unmatched.append(key)
+        for key in self._open_among(unmatched, occurrences):
+            parts[key][key] = tallies[key]
         self._newest_ids = {key: of_key[key].last_id for key, of_key in self._paced(parts.items()) if key in of_key}
         return {key: _sum_of(list(of_key.values())) for key, of_key in self._paced(parts.items())}
+
+    def _open_among(self, keys: list[str], occurrences: Sequence[Occurrences]) -> Iterator[str]:
+        """Yield those that count as open among some kinds that the query for the `occurrences` did not find.
+
+        During an upgrade, two nodes may classify a line differently. If only one of them knows the program's own words,
+        a kind is hidden if all lines of its exception are, with either key. For any other kind, no mark is known.
+        """
+        by_exception = defaultdict[str, list[Occurrences]](list)
+        for lines in self._paced(occurrences if keys else ()):
+            by_exception[own_words.split(lines.own_key)[0]].append(lines)
+        is_hidden = self._verdicts.is_hidden
+        for key in self._paced(keys):
+            rows = by_exception[own_words.split(key)[0]]
+            if not rows or not all(is_hidden(lines) and is_hidden(lines._replace(key=key)) for lines in rows):
+                yield key
 
     def _by_own_key(self, by_key: dict[str, list[Occurrences]]) -> dict[str, list[Occurrences]]:
         by_own_key = defaultdict[str, list[Occurrences]](list)

@@ -11,9 +11,11 @@ from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
+from msgspec import structs
 
 from common import ids
 from common.protocol.requests_and_replies import PAGE_BYTES
+from common.query.error_tracking import own_words
 from common.query.error_tracking.classify_record import listed
 from common.query.grouping.time_buckets import ALL_MS, TREND_STEPS, trend_step_ms
 from common.query.levels.log_levels import LEVELS
@@ -95,7 +97,8 @@ class PatternReducer(ParallelReducer[Classify, BatchForms | None], answers=Class
         self._table = table
 
     def finish(self, cursor: str | None) -> Classified:
-        return self._table.reply(cursor)
+        reply = self._table.reply(cursor)
+        return _with_words_apart(reply) if self.request.kinds else reply
 
 
 @dataclass
@@ -169,6 +172,15 @@ class _FormTable:
         table = table.append_column("step", pc.divide(table["first_ms"], _int(self.step_ms)))
         grouped = table.group_by(["form", "step"], use_threads=False).aggregate(list(_TOTALS.items()))
         return grouped.drop_columns("step").rename_columns(["form", *_TOTALS])
+
+
+def _with_words_apart(reply: Classified) -> Classified:
+    """Move the program's own words from the keys of the kinds into the reply's `words`."""
+    parts = [own_words.split(count.form) for count in reply.forms]
+    if not any(words for _, words in parts):
+        return reply
+    forms = tuple(count._replace(form=key) for count, (key, _) in zip(reply.forms, parts, strict=True))
+    return structs.replace(reply, forms=forms, words=tuple(words for _, words in parts))
 
 
 def _last_ids(batch: Batch, mask: pa.Array, forms: pa.Array) -> dict[str, str]:

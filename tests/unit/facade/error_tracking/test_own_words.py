@@ -6,6 +6,7 @@ import string
 import pytest
 
 from common.query.error_tracking import sentry_fields as names
+from facade.query import message_patterns
 from tests.support.facades.logged_copies import Shop, counts
 
 POOL = (
@@ -73,6 +74,25 @@ def test_a_long_message_does_not_merge_different_places(shop):
         shop.log(-5, f"{words}: {REFUSED} by the other side of the line")
 
     assert len(shop.rows()) == len(places)
+
+
+def test_long_words_before_a_long_message_are_listed(shop):
+    words = " ".join(["cannot reconcile outstanding customer payments"] * 6)
+    shop.log(-5, f"{words}: {REFUSED}" + " because the other side was busy" * 8)
+
+    [row] = shop.rows()
+    assert row["kind"].endswith(words)
+
+
+@pytest.mark.parametrize("ignored", [KIND, part(WIDGET)])
+def test_marks_apply_if_the_kinds_are_counted_without_their_words(shop, monkeypatch, ignored):
+    """That is how a node of 0.11.0 counts them, and how a facade of that release reads the reply of a later node."""
+    for words in (WIDGET, CARD):
+        shop.log(-5, f"{words}: {REFUSED}")
+    shop.mark("ignored", ignored)
+    monkeypatch.setattr(message_patterns, "_forms_with_words", lambda reply: reply.forms)
+
+    assert [*shop.counts()] == ([] if ignored == KIND else [KIND])
 
 
 def test_an_exception_without_words_is_a_row_of_its_own(shop, http):
