@@ -19,7 +19,6 @@ from common.query.grouping.time_buckets import TREND_STEPS
 from common.query.levels.log_levels import LEVELS
 from common.query.reducers.counts_by_value import Summary
 from common.query.reducers.histograms import CELLS_PER_BIN, HIGHEST_EXPONENT, LOWEST_EXPONENT, MOST_BINS
-from common.query.values.masking_for_patterns import FORM_CHARACTERS
 
 SENT_VALUES = 2_000  # limit on the values of one summary
 SENT_BYTES = 400_000  # limit on the keys of one summary, which may be much longer than plain values
@@ -165,7 +164,7 @@ class FormCount(NamedTuple):
     """The messages that have one form.
 
     Attributes:
-        form: see `common.query.values.masking_for_patterns`.
+        form: see `common.query.values.masking_for_patterns`; or the key of a kind, which may be longer than any form.
         messages: their number.
         level: the highest one, as an index of LEVELS; -1 if none has a level.
         first_ms: the time of the oldest.
@@ -174,7 +173,7 @@ class FormCount(NamedTuple):
         counts: the messages in each of these.
     """
 
-    form: Annotated[str, Meta(max_length=FORM_CHARACTERS)]
+    form: _Value
     messages: _Number
     level: Annotated[int, Meta(ge=-1, lt=len(LEVELS))]
     first_ms: _Number = 0

@@ -76,12 +76,14 @@ def test_a_long_message_does_not_merge_different_places(shop):
     assert len(shop.rows()) == len(places)
 
 
-def test_long_words_before_a_long_message_are_listed(shop):
-    words = " ".join(["cannot reconcile outstanding customer payments"] * 6)
-    shop.log(-5, f"{words}: {REFUSED}" + " because the other side was busy" * 8)
+@pytest.mark.parametrize("words", ["", " ".join(["cannot reconcile outstanding customer payments"] * 6) + ": "])
+def test_a_very_long_kind_is_listed(shop, words):
+    name = "com.example.billing.gateway." * 4 + "AuthorizationException"
+    message = "connection refused to https://payments.bank.example/pay" + " because the other side was busy" * 12
+    shop.log(-5, f"{words}{name}: {message}")
 
     [row] = shop.rows()
-    assert row["kind"].endswith(words)
+    assert row["kind"].endswith(words.removesuffix(": ") or "; Host: payments.bank.example")
 
 
 @pytest.mark.parametrize("ignored", [KIND, part(WIDGET)])
