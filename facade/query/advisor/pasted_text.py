@@ -60,6 +60,8 @@ _PIECE = re.compile(
     """,
     re.VERBOSE,
 )
+_ID_NAME = re.compile(r"(?:\b|_)(?i:id)$|I[dD]$")
+_ID_VALUE = re.compile(rf"\d{{{PORT_DIGITS + 1}}}|\w@\w")
 _GROUPED_DIGITS = re.compile(r"(?<=\d)[\xa0\u2007\u2009\u200a\u202f](?=\d{3}(?!\d))")
 _DELIMITERS = re.compile(r"""[\s"`,;&|=<>()\[\]{}\\]|'(?![\w.+-]*@)""")  # o'brien@example.org is one identifier.
 # An empty answer to such a query is no sign of pasted text.
@@ -90,6 +92,7 @@ class _PastedPiece(NamedTuple):
         is_certain: its punctuation cannot have been meant.
         has_foreign_label: its identifier has a name that is not a field of the log.
         missing_field: that name, if it was written as the test of a field.
+        is_also_elsewhere: its name is a field, but some messages have the identifier outside that field.
     """
 
     term: str
@@ -99,6 +102,7 @@ class _PastedPiece(NamedTuple):
     is_certain: bool = True
     has_foreign_label: bool = False
     missing_field: str = ""
+    is_also_elsewhere: bool = False
 
 
 @functools.lru_cache(maxsize=256)
@@ -177,6 +181,8 @@ def _is_better(rewritten: CorrectedQuery, typed: str, log: StoredLog) -> bool:
     """True if the translation of a search is to be suggested, rather than one of its readings."""
     if is_one_value(typed):  # `'4711'` would become `"4711"`, which also finds longer numbers.
         return False
+    if any(_piece_of(match, log).is_also_elsewhere for match in _PIECE.finditer(typed)):
+        return False
     translated, _ = _split(rewritten.query)
     has_identifier = bool(_word(_visible(typed.replace(":", " "), "")).identifiers)
     may_be_pasted = has_identifier or may_apply(translated, has_matches=False)
@@ -233,7 +239,7 @@ def _unwrapped(text: str, log: LogFacts) -> Iterator[_PasteReading]:
     identifiers = [identifier for piece in pieces for identifier in piece.identifiers]
 
     # Another program's label is rarely the log's, and with it a search would miss most lines about the identifier.
-    if not any(piece.has_foreign_label for piece in pieces):
+    if not any(piece.has_foreign_label or piece.is_also_elsewhere for piece in pieces):
         yield _PasteReading(" ".join(terms), _PUNCTUATION, is_certain=all(piece.is_certain for piece in pieces))
     if identifiers:
         kept = (term for piece in pieces for term in ([piece.term] if piece.is_condition else piece.identifiers))
@@ -267,12 +273,15 @@ def _piece_of(match: re.Match[str], log: LogFacts) -> _PastedPiece:
     if is_like_query and (is_field or not is_identifier):
         return _PastedPiece(typed if match["condition"] else test, is_condition=True)
     if is_identifier:
+        # A pasted `order_id: 4711` asks for all lines about that order. `took_ms: 4711` asks only about its field.
+        names_one_thing = is_field and not match["condition"] and (_ID_NAME.search(name) or _ID_VALUE.search(value))
         return _PastedPiece(
             test,
             _word(wrapped).identifiers,
             is_pasted=True,
             has_foreign_label=not is_field,
             missing_field=name if match["condition"] and not is_field else "",
+            is_also_elsewhere=bool(names_one_thing and log.finds(f"{_term_for(value)} -{test}")),
         )
     return _PastedPiece(
         test if is_field else f"{_term_for(name)} {_term_for(value)}",

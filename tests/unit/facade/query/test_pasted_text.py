@@ -14,6 +14,7 @@ RECORDS = [
     {"_msg": "order (1001190) shipped, at last", "app": "shop"},
     {"_msg": "order 100120 failed", "app": "shop", "level": "error"},
     {"_msg": "took 100 of 119 ms at port 5432"},
+    {"_msg": "connected", "port": 5432, "user_id": 770077},
     {"_msg": "GET /cart?email=bob%40example.org"},
 ]
 
@@ -35,11 +36,14 @@ def get(shared_get, monkeypatch):
         ("100\u200b119", "100119", True),
         ("\u202a100119\u202c.", "100119", True),
         ('"order\xa0100119"', '"order 100119"', True),
-        ("order: 100119,", "order=100119", True),
+        ("port: 5432,", "port=5432", True),
+        ("user_id: 770077", "user_id=770077", True),
         ("@service=shop 100119; -failed", "@service=shop 100119 -failed", True),
         ("<bob@example.org>", "(bob@example.org OR bob%40example.org)", True),
         # These leave out words.
         ("order_id: 100119", "100119", False),
+        ("order: 100119,", "100119", False),  # The field has only one of the three lines.
+        ('{"order": 100119}', "100119", False),
         ("Order #100119.", "100119", False),
         ('{"order_id":100119,"state":"paid"}', "100119", False),
         (r"\"order_id\":\"100119\"", "100119", False),
