@@ -65,6 +65,12 @@ def counted(search: Search, groups: Collection[Subject] = (), filters: Iterable[
     return Or((FIRST_OR_WHOLE, And((Not(matches_by_fields), Or(words)))))
 
 
+def by_own_text(condition: Condition) -> Condition | None:
+    """Return what a later part must also meet to count for `count() if (condition)`; None if that has no word."""
+    words = _words_in(condition)
+    return And((Not(_without_text(condition)), Or(words))) if words else None
+
+
 @functools.lru_cache(maxsize=CACHED_SEARCHES)
 def each_entry_once(search: Search) -> Search:
     """Narrow a search to the messages that count, for a list of the examples behind a count."""

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.conditions import counting_entries
-from common.query.conditions.condition_tree import Builtin, Condition, Subject
+from common.query.conditions.condition_tree import EVERYTHING, Builtin, Condition, Subject, subjects
 from common.query.conditions.search_cost_limits import TimeBudget
-from common.query.grouping.group_by_dimensions import RECORD_KEY, TEXT
+from common.query.grouping.group_by_dimensions import RECORD_KEY, RECORD_KIND, TEXT
 from common.query.pipelines import expressions
 from common.query.pipelines.expressions import Aggregate, Arithmetic, Formula, Value
 from common.query.pipelines.pipeline_plans import on_messages
@@ -26,7 +26,8 @@ from common.query.stages.where import Where
 from nodes.query.evaluation.filters import Evaluator
 from nodes.storage.arrow_batch_exports import Batch
 
-_ADDING = ("sum", "rate", "count")  # LogQL counts the sizes that it adds up, to tell whether a window has any.
+# LogQL counts the sizes that it adds up, to tell whether a window has any.
+_OF_ALL_SIZES = ("sum", "rate", "count", "max")
 
 
 def counted_by(request: ScanRequest | Tabulate) -> Condition:
@@ -54,31 +55,48 @@ def counting(batch: Batch, matches: pa.Array, counted: Condition, budget: TimeBu
     return pc.and_(matches, Evaluator(batch, batch.index, budget, 0).evaluate(counted, matches))
 
 
-def sums_of_sizes(stages: Sequence[Stage]) -> set[Aggregate]:
-    """Return the aggregates of a table's first `stats` that add up the sizes of texts. These take all parts.
+def further_parts(stages: Sequence[Stage]) -> dict[Aggregate, Condition]:
+    """Return the aggregates of a table's first `stats` that also take parts which do not count, and which parts.
 
-    An example is `sum(len(msg))`, also if a `math` has given that size a name or another unit.
+    `sum(len(msg))` takes all, also if a `math` has given that size a name or another unit. `count() if (deadlock)`
+    takes those that have this word.
     """
     sizes: set[Subject] = set()  # the names of the computed fields that have a size
-
-    def is_size(formula: Formula) -> bool:
-        if isinstance(formula, Arithmetic):
-            values = [part for part in expressions.parts_of(formula) if isinstance(part, Value)]
-            return bool(values) and all(map(is_size, values))
-        if not isinstance(formula, Value):
-            return False
-        is_length_of_text = formula.function == "len" and formula.source in (Builtin.TEXT, TEXT)
-        is_length_of_line = formula.function == "length"  # Only LogQL has this function.
-        return is_length_of_text or is_length_of_line or formula.source in sizes
-
+    tested: set[Subject] = set()
     for stage in stages:
         if isinstance(stage, Stats):
-            adding = (aggregate for aggregate in stage.aggregates if aggregate.function in _ADDING)
-            return {aggregate for aggregate in adding if aggregate.value and is_size(aggregate.value)}
+            return _further_parts_of(stage, sizes, tested)
         if not isinstance(stage, RowStage):
             break
-        if isinstance(stage, Math) and is_size(stage.formula):
+        if isinstance(stage, Where):
+            tested.update(subjects(stage.condition))
+        if isinstance(stage, Math) and _is_size(stage.formula, sizes):
             sizes.add(stage.name)
         else:
             sizes.difference_update(stage.writes())
-    return set()
+    return {}
+
+
+def _further_parts_of(stats: Stats, sizes: set[Subject], tested: set[Subject]) -> dict[Aggregate, Condition]:
+    is_by_kind = any(dimension.value.source in (RECORD_KEY, RECORD_KIND) for dimension in stats.by)
+    parts: dict[Aggregate, Condition] = {}
+    for aggregate in stats.aggregates:
+        # A condition on the size may drop an entry's first part, and a mean would then divide by too few entries.
+        is_whole_mean = aggregate.function == "mean" and sizes.isdisjoint({*tested, *subjects(aggregate.condition)})
+        needs_all = is_whole_mean or aggregate.function in _OF_ALL_SIZES
+        if needs_all and aggregate.value and _is_size(aggregate.value, sizes):
+            parts[aggregate] = EVERYTHING
+        elif not is_by_kind and (with_word := counting_entries.by_own_text(aggregate.condition)):
+            parts[aggregate] = with_word
+    return parts
+
+
+def _is_size(formula: Formula, sizes: set[Subject]) -> bool:
+    if isinstance(formula, Arithmetic):
+        values = [part for part in expressions.parts_of(formula) if isinstance(part, Value)]
+        return bool(values) and all(_is_size(value, sizes) for value in values)
+    if not isinstance(formula, Value):
+        return False
+    is_length_of_text = formula.function == "len" and formula.source in (Builtin.TEXT, TEXT)
+    is_length_of_line = formula.function == "length"  # Only LogQL has this function.
+    return is_length_of_text or is_length_of_line or formula.source in sizes

@@ -36,7 +36,7 @@ class Reducer(ABC, Generic[RequestT]):
 
     Attributes:
         lists_parts: it takes each part of a long entry as a message of its own.
-        adds_up_sizes: it also needs the parts that do not count, and tells them apart by `StagedBatch.counted`.
+        further_parts: selects the parts that it needs although they do not count; see `StagedBatch.counted`.
         cost: its work for a message, in the unit of `search_cost_limits`. A higher cost makes portions smaller.
         condition_cost: the cost of the conditions that it tests besides the search. It counts towards the `limits`.
         reads_texts: it reads most columns, so archived segments are fetched whole.
@@ -51,7 +51,8 @@ class Reducer(ABC, Generic[RequestT]):
     cost = condition_cost = 0
     reads_texts = True
     likely_end = ""
-    lists_parts = adds_up_sizes = False
+    lists_parts = False
+    further_parts: Condition | None = None
     reads_all = stops_at_ids = is_overdue = is_last_before_timeout = False
 
     def __init_subclass__(cls, *, answers: type[RequestT] | None = None) -> None:

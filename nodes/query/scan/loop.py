@@ -415,7 +415,9 @@ class Scan:
         if has_parts or stages_of(search):
             matches = apply_search_to_batch.meeting_condition(batch, search, limits)
             counted = later_parts.counting(batch, matches, reducer.counted, limits.budget) if has_parts else matches
-            wanted = matches if reducer.adds_up_sizes else counted
+            wanted = counted
+            if has_parts and reducer.further_parts:
+                wanted = pc.or_(counted, later_parts.counting(batch, matches, reducer.further_parts, limits.budget))
             batch = staged = apply_search_to_batch.after_stages(batch, wanted, search, limits.budget)
             if wanted is not counted:
                 staged.counted = counted

@@ -11,7 +11,7 @@ the main one.
 
 import functools
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -22,6 +22,7 @@ from common.query.arrow import columns
 from common.query.arrow.columns import true_rows, without_nulls
 from common.query.conditions.condition_tree import EVERYTHING, Condition
 from common.query.functions.base import CUSTOM, AggregateFunction, Finishing, ListAggregate, State, StateAggregate
+from common.query.functions.mean import Mean
 from common.query.pipelines.column_types import ColumnType, Kind, Schema, Timeframe
 from common.query.pipelines.expressions import Aggregate
 from common.query.stages.stats import Stats, makes_steps
@@ -75,7 +76,7 @@ class Aggregation:
         schema: of its input.
         step_starts: turns the times of messages into the starts of their steps.
         includes_ends: as in `common.query.pipelines.pipeline_plans.WindowPlan`.
-        sizes: the aggregates that take all parts of a long entry, and not only those that count.
+        further_parts: the parts of long entries that some aggregates take besides those that count.
 
     Attributes:
         keys: the generated names of the dimensions. Without a dimension, one key is null.
@@ -91,7 +92,7 @@ class Aggregation:
         step_starts: Callable[[pa.Array], pa.Array],
         *,
         includes_ends: bool = False,
-        sizes: Collection[Aggregate] = (),
+        further_parts: Mapping[Aggregate, Condition] | None = None,
     ) -> None:
         self.workspace = workspace
         self.keys = [f"key{number}" for number in range(len(stats.by) or 1)]
@@ -100,7 +101,7 @@ class Aggregation:
         self._timeframe = timeframe
         self._step_starts = step_starts
         self._includes_ends = includes_ends
-        self._sizes = sizes
+        self._further_parts = further_parts or {}
         self._timed = [dimension for dimension in stats.by if makes_steps(dimension, schema)]
 
         # Work out the columns of the result, without changing the input's schema.
@@ -148,10 +149,8 @@ class Aggregation:
             condition = output.aggregate.condition
             if condition not in masks:
                 masks[condition] = rows.meeting(condition)
-            wanted = masks[condition]
-            if counted is not None and output.aggregate not in self._sizes:
-                wanted = counted if wanted is None else pc.and_(wanted, counted)
-            values = _values_of(output, rows, wanted)
+            further_parts = None if counted is None else self._further_parts.get(output.aggregate)
+            values = _values_of(output, rows, _each_entry_once(rows, masks[condition], counted, further_parts))
             has_values = values.null_count < len(values)
 
             # The values go to one of three places: a side grouping, `sparse`, or the states of the main partial.
@@ -159,9 +158,13 @@ class Aggregation:
                 partials[output.side] = self._side_partial(keys, values, output.side)
             if output.side or not has_values or not isinstance(output.function, StateAggregate):
                 continue
+            if further_parts == EVERYTHING and isinstance(output.function, Mean):
+                # The sizes of all parts are divided by the number of entries.
+                entries = pc.and_(values.is_valid(), counted)
+                states |= output.named(output.function.add(columns.plain(values)) | {"count": entries})
+                continue
             if _is_worth_grouping_apart(output, keys, values):
-                # Aggregates of the same numbers are grouped together.
-                source = output.aggregate.value, condition, output.aggregate in self._sizes
+                source = output.aggregate.value, condition, further_parts  # These numbers are grouped together.
                 if source not in sparse:
                     present_keys, numbers = _where_present(keys, values)
                     sparse[source] = _PresentNumbers(present_keys, columns.plain(numbers), State())
@@ -441,6 +444,16 @@ def _main_merges(outputs: Sequence[_Output]) -> grouping.Merges:
         for part, kernel in output.function.merges.items():
             merges[output.prefix + part] = custom if kernel == CUSTOM else kernel
     return merges
+
+
+def _each_entry_once(
+    rows: BatchRows, wanted: pa.Array | None, counted: pa.Array | None, further_parts: Condition | None
+) -> pa.Array | None:
+    """Narrow the `wanted` rows to those that count or are among the `further_parts`. None stands for all rows."""
+    if counted is None:
+        return wanted
+    taken = pc.or_(counted, rows.meeting(further_parts)) if further_parts else counted
+    return taken if wanted is None else pc.and_(wanted, taken)
 
 
 def _values_of(output: _Output, rows: BatchRows, wanted: pa.Array | None) -> pa.Array:

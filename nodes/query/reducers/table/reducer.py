@@ -79,8 +79,9 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
             self.scanned.append(self.stats)
             self.later = self.later[1:]
             timeframe, steps, _ = self.context
-            sizes = later_parts.sums_of_sizes([*stages_of(request.search), *self.scanned])
-            self.adds_up_sizes = bool(sizes)
+            further_parts = later_parts.further_parts([*stages_of(request.search), *self.scanned])
+            if further_parts:
+                self.further_parts = condition_tree.Or(tuple(dict.fromkeys(further_parts.values())))
             self.collected = Aggregation(
                 self.stats,
                 self._schema,
@@ -88,7 +89,7 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
                 workspace,
                 steps.starts,
                 includes_ends=plan.includes_ends,
-                sizes=sizes,
+                further_parts=further_parts,
             )
         else:
             self.collected = MessageList(self._schema, self.later, self.context)

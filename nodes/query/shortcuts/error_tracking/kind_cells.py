@@ -318,7 +318,7 @@ def _evaluate(scan: Scan, part: PartIndex, reader: GroupReader) -> GroupAnswer:
     groups = reader.groups
     # The groups lack the levels of long entries' later parts, so they can only answer a question that leaves those out.
     has_parts = part.may_have_long_entries()
-    if has_parts and (reducer.counted != FIRST_OR_WHOLE or reducer.adds_up_sizes):
+    if has_parts and (reducer.counted != FIRST_OR_WHOLE or reducer.further_parts):
         raise NotStoredError
     answer = _apply_search(reducer.request.search, reader, has_parts=has_parts)
     if not any(answer.selected):

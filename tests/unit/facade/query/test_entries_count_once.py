@@ -111,6 +111,7 @@ def questions(seed):
         yield "/v1/fields", {"q": condition, "name": "status"}
         for table in chance.sample(TABLES, 2):
             yield "/v1/table", {"q": f"{condition} {table}"}
+    yield "/v1/table", {"q": "| stats count() if (deadlock), sum(amount) if (status>=500 OR deadlock), count() by zone"}
     yield "/v1/table", {"q": "level>=error | stats count(), max(@time) by @service"}
     for query in LOGQL:
         yield "/loki/api/v1/query_range", {"query": query}
@@ -172,6 +173,11 @@ def test_an_order_with_a_long_trace_is_summed_once(http):
     assert [[103, 2257.5, 10]] == table("amount>0 | stats sum(amount), avg(took_ms), p50(took_ms)")
     assert [[1]] == table("status>=500 | stats count()")
     assert [[100]] == table("write2500 | stats sum(amount)")
+    assert [[1, 100, 4]] == table("| stats count() if (write2500), sum(amount) if (write2500), count()")
+    assert [[1]] == table("| stats count() if (status>=500 OR write2500)")
+    ((total, mean, longest),) = table("| stats sum(len(msg)), avg(len(msg)), max(len(msg))")
+    assert total / 4 == mean
+    assert longest > 60_000
     assert [[5]] == table(f"{PART}=* | stats count()")
     assert 5 == len(http.simulate_get("/v1/messages", params={"q": "status>=500"}).json["messages"])
 
@@ -191,6 +197,7 @@ def test_sizes_add_up_all_parts(is_sealed):
             log.seal(has_kinds=True)
 
         assert [[24, size]] == rows(log, "| stats count(), sum(len(msg))")
+        assert [[size / 24]] == rows(log, "| stats avg(len(msg))")
         assert [[size / 2, 24]] == rows(log, "| math len(msg) / 2 as half | stats sum(half), count(amount)")
         lines = sum(
             len(line)
