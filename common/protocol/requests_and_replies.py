@@ -30,6 +30,7 @@ LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed n
 
 MEMBERS = 100  # limit on the replicas in an in-sync set
 PAGE_MESSAGES = 1_000  # limit on the messages of one page; facades serve other requests after each page
+ERASED_AT_ONCE = 100  # A node erases so many messages in one commit. It may divide a larger request.
 READ_IDS = 30  # limit on the ids of one Read; so many of the largest messages fit REPLY_BYTES
 HOLD_S = 30.0  # time limit of a node for a request without a ticket, whose client may have left long ago
 PENDING_S = 0.6  # a node answers PENDING after this wait for a request with a ticket; well within a facade's attempt

@@ -15,6 +15,7 @@ from common.flow_control.batches import batched
 from common.protocol.codec import Reply
 from common.protocol.replication import Record
 from common.protocol.requests_and_replies import (
+    ERASED_AT_ONCE,
     NOT_ERASABLE,
     Code,
     Erase,
@@ -36,7 +37,7 @@ from nodes.topics.agreed_retention_limits import Agreement
 
 # Limits on the erasures of one commit, which takes 10 to 30 ms then, so that posts do not wait long behind it.
 PLAIN_AT_ONCE = 500
-KEYED_AT_ONCE = 100  # of messages with an idempotency key
+KEYED_AT_ONCE = ERASED_AT_ONCE  # of messages with an idempotency key
 SETTLE_S = 2.0  # On a full disk, a batch waits at most this long for the earlier ones to be settled.
 FREE_S = 15.0  # An erasure of blobs waits at most this long for their space. That allows for several rounds of tidying.
 POLL_S = 0.05  # The pause between two looks during these waits.

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from common import ids
 from common.formats.entry_parts import ENTRY, number_of
 from common.protocol.log_message import Message, canonical, fields_of
-from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
+from common.protocol.requests_and_replies import ERASED_AT_ONCE, PAGE_MESSAGES, Page, Read
 from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.conditions.condition_tree import (
     EVERYTHING,
@@ -180,13 +180,13 @@ def without_parts(search: Search) -> Search:
 
 
 def in_requests(entries: Iterable[MatchedEntry]) -> Iterator[list[str]]:
-    """Yield the ids of the entries in lists for one request each, without dividing an entry that fits into one.
+    """Yield the ids of the entries in lists for one commit each, without dividing an entry that fits into one.
 
     What an interruption leaves of a divided entry may no longer match, and so would survive a repeat of the erasure.
     """
     part_ids: list[str] = []
     for entry in entries:
-        if part_ids and len(part_ids) + len(entry.part_ids) > PAGE_MESSAGES:
+        if part_ids and len(part_ids) + len(entry.part_ids) > ERASED_AT_ONCE:
             yield part_ids
             part_ids = []
         part_ids += entry.part_ids

@@ -8,7 +8,6 @@ import pytest
 from common import ids
 from common.formats.entry_parts import ENTRY, PART
 from common.protocol.log_message import MESSAGE_BYTES, Message, canonical
-from facade.query.erasure import whole_entries
 from tests.support.bodies import TIME, TIME_NS, chunk, collect, collect_chunks, ship, upload
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_with, stored
@@ -185,12 +184,11 @@ def test_text_across_parts_without_a_hash_is_erased_or_warned_of(system, http, e
     assert left == len(stored(http))
 
 
-def test_a_request_to_the_nodes_has_whole_entries(system, monkeypatch):
-    monkeypatch.setattr(whole_entries, "PAGE_MESSAGES", 4)
+def test_a_request_to_the_nodes_has_whole_entries_and_fits_into_one_commit(system):
     http = http_with(system, message_bytes=512)
-    send(http, upload(*(f"ada {number} " + "word " * 250 for number in range(3))))
+    send(http, upload(*(f"ada {number} " + "word " * 250 for number in range(40))))
 
     body, headers = {"query": "ada", "confirm": True}, {"Accept": "application/x-ndjson"}
     progress = http.simulate_post("/v1/erasures", json=body, headers=headers).text.splitlines()
 
-    assert {0, 3, 6, 9} == {json.loads(line).get("erased", 0) for line in progress}
+    assert {0, 99, 120} == {json.loads(line).get("erased", 0) for line in progress}
