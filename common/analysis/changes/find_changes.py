@@ -89,7 +89,7 @@ def find_changes(
     findings = yield from _run_detectors(reader, services, timeline)
     has_errors = any(map(is_rise_of_errors, findings))
     sdk_services = (yield from reader.services_with_events(timeline.range)) if has_errors else set()
-    findings = yield from without_copies(findings, services, sdk_services, reader, timeline)
+    findings, is_copy = yield from without_copies(findings, services, sdk_services, reader, timeline)
 
     ignored = IgnoredKinds(question.marks)
 
@@ -98,7 +98,7 @@ def find_changes(
 
     # Choose and order the rows, and then fetch their examples.
     yield from ignored.read_topics(reader, timeline)
-    chosen, left_out, hidden = yield from rank(findings, services, timeline, reader, is_hidden)
+    chosen, left_out, hidden = yield from rank(findings, services, timeline, reader, is_hidden, is_copy=is_copy)
     yield from _count_copies(chosen, sdk_services, reader)
     listed = []
     for row in chosen:

@@ -1,7 +1,7 @@
 """Leaves out the findings that only repeat an error: its logged copies, and the access lines of its requests."""
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from common.analysis.changes.baseline_periods import Timeline
 from common.analysis.changes.log_queries import LogReader, RequestGenerator
@@ -27,11 +27,14 @@ def without_copies(
     sdk_services: set[str | None],
     reader: LogReader,
     timeline: Timeline,
-) -> RequestGenerator[list[Deviation]]:
-    """Judge the rises of errors again without the kinds whose lines are all copies of events with another kind."""
+) -> RequestGenerator[tuple[list[Deviation], Callable[[LineSeries], bool]]]:
+    """Judge the rises of errors again without the kinds whose lines are all copies of events with another kind.
+
+    Returns the remaining findings, and a function that tells whether a kind is such a copy.
+    """
     names = sdk_services & {finding.series.service for finding in findings if is_rise_of_errors(finding)}
     if not names:
-        return findings
+        return findings, lambda _kind: False
     occurrences = yield from reader.occurrences(timeline.range, names, MarksOnEvents(()))
     copies: set[_Kind] = {(lines.scope.service, lines.logged_key) for lines in occurrences if lines.logged_key}
     copies -= {(lines.scope.service, lines.key) for lines in occurrences}
@@ -49,7 +52,7 @@ def without_copies(
             return False
         return is_due_to(is_copy, finding, service, timeline.since(service.total.first_ms()))
 
-    return [finding for finding in reader.paced(findings) if not repeats_error(finding)]
+    return [finding for finding in reader.paced(findings) if not repeats_error(finding)], is_copy
 
 
 def _requests_of_crashes(

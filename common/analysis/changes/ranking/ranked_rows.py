@@ -52,11 +52,14 @@ def rank(
     timeline: Timeline,
     reader: LogReader,
     is_ignored: IsIgnored,
+    *,
+    is_copy: Callable[[LineSeries], bool],
 ) -> RequestGenerator[RankedRows]:
     """Rank the findings, and return their rows with the most serious first.
 
     A *finding* says that some lines differ from their history, and a *row* is a finding together with others about the
-    same event. `is_ignored` tells whether people have chosen to ignore a kind (class of similar messages).
+    same event. `is_ignored` tells whether people have chosen to ignore a kind (class of similar messages), and
+    `is_copy` whether its lines only repeat the events of another kind.
 
     It modifies the findings: it sets `is_minor`, `others` and `preceded_by`. Like every `RequestGenerator`, it yields
     requests to the log, here mainly for example lines.
@@ -102,9 +105,10 @@ def rank(
     def may_be_trigger(kind: LineSeries) -> bool:
         """Check whether a kind of message may be shown as the possible cause of a finding, as a deployment would be.
 
-        It must not have a finding of its own, come from Threefold itself, be ignored, or be about a refused client.
+        It must not have a finding of its own or repeat an error, come from Threefold itself, be ignored, or be about a
+        refused client.
         """
-        if kind in series_with_findings or kind.service in threefold_services:
+        if kind in series_with_findings or is_copy(kind) or kind.service in threefold_services:
             return False
         return not is_ignored_kind(kind) and not internet_noise.is_refusal(kind)
 

@@ -6,7 +6,7 @@ import string
 import pytest
 
 from common.query.error_tracking import sentry_fields as names
-from tests.support.facades.logged_copies import Shop, counts
+from tests.support.facades.logged_copies import HOUR_S, Shop, counts
 
 POOL = (
     "HTTPSConnectionPool(host='{host}', port=443): Max retries exceeded with url: /v1 (Caused by NewConnectionError('"
@@ -118,3 +118,17 @@ def test_a_copy_has_the_environment_of_an_event_that_the_search_does_not_match(s
     shop.mark("ignored", KIND, environment="staging")
 
     assert shop.counts("hidden", q="billing") == {part(CARD): 1}
+
+
+def test_changes_do_not_show_a_copy_as_the_trigger_of_its_error(shop, http):
+    for hour in range(-30, 0):
+        shop.log(hour * HOUR_S, "all is well", level="info")
+    for at_s in range(-600, -594):
+        shop.log(at_s, f"shop.billing: {CARD}: {REFUSED}")
+        shop.send(at_s + 0.1, text=f"{CARD}: {REFUSED}", **{names.PLATFORM: "java"})
+    for at_s in range(-590, -570):
+        shop.crash(at_s)
+
+    changes = http.simulate_get("/v1/changes").json["changes"]
+    titles = [part["title"] for change in changes for part in (change, *change["also"], *change["preceded_by"])]
+    assert [title for title in titles if CARD in title] == [f"{CARD}: {REFUSED}"]
