@@ -17,8 +17,10 @@ from nodes.alerts.error_tracking.lines_and_events import lines_for_marks
 
 async def ignored_forms(
     tables: Tables, rule: Rule, matches: Mapping[GroupForm, MatchRange], now_ms: int
-) -> set[GroupForm]:
+) -> dict[GroupForm, bool]:
     """Return those keys of `matches` that need no notification, because users have chosen to ignore that error.
+
+    The value is True if a mark is limited to one caller, route or host, so that the next match may not be ignored.
 
     Each key is a *form*: a kind of message within one of the rule's groups. A user ignores a kind by a *mark*, which
     applies to one topic and service, and perhaps one environment. A form is returned only if marks cover all its
@@ -30,7 +32,7 @@ async def ignored_forms(
     """
     ignoring_marks = [mark for mark in await tables.marks(rule.topics, now_ms) if mark.is_ignoring]
     if not ignoring_marks or not matches:
-        return set()
+        return {}
     marks = MarkVerdicts(ignoring_marks)
 
     # Query the time range of these matches again, grouped also by the topic, service and environment.
@@ -39,16 +41,16 @@ async def ignored_forms(
     try:
         rows = await lines_for_marks(tables, rule, (from_ms, to_ms), ignoring_marks)
     except (CostlyQueryError, TableLimitError):
-        return set()
+        return {}
 
     # A form may have several rows. It counts as ignored only if a mark covers each of them.
-    ignored_somewhere = set()
+    is_limited: dict[GroupForm, bool] = {}
     visible_somewhere = set()
     for form, _, lines in rows:
         if form not in matches:
             continue
-        if marks.mark_of(lines):
-            ignored_somewhere.add(form)
+        if mark := marks.mark_of(lines):
+            is_limited[form] = is_limited.get(form, False) or bool(mark.only)
         else:
             visible_somewhere.add(form)
-    return ignored_somewhere - visible_somewhere
+    return {form: limited for form, limited in is_limited.items() if form not in visible_somewhere}

@@ -10,6 +10,7 @@ and form. Each form of each group is in one of three states:
 | unknown   | a match arrives                                             | candidate  |              |
 | candidate | it merges with a known form                                 | known      |              |
 | candidate | its kind is ignored                                         | known      |              |
+| candidate | it is ignored only for this caller, route or host           | unknown    |              |
 | candidate | it was only the end of a backfill                           | unknown    |              |
 | candidate | it is a failed request, and events explain all its lines    | unknown    |              |
 | candidate | its kind is new, and no further one has come for a moment   | known      | firing       |
@@ -597,7 +598,8 @@ class NewKinds(Condition):
         repeated, waiting, crashed_requests = await self._pair_with_events(tables, ready)
         self._awaiting_event |= waiting
         ready = [kind for kind in ready if waiting.isdisjoint(kind.forms)]
-        wanted = await self._without_ignored(tables, _without_forms(ready, repeated))
+        ignored = await self._ignored(tables)
+        wanted = _without_forms(ready, repeated.union(ignored))
         kinds = self._recent_reports.worth_reporting(wanted)
         # A summary has room for only some, and an error matters more than chatter.
         kinds.sort(key=lambda kind: not message_templates.names_trouble(kind.template))
@@ -627,8 +629,10 @@ class NewKinds(Condition):
                 self._count_for_summary(kind)
 
         # A request that only repeats a crash stays unknown, so that a later outage of its route is still reported.
+        # So does an error under a limited mark, which may yet occur outside that limit.
+        stays_unknown = crashed_requests.union(form for form, is_limited in ignored.items() if is_limited)
         unreported = {key for kind in ready for key in kind.forms}.difference(*(kind.forms for kind in wanted))
-        for key in unreported & crashed_requests:
+        for key in unreported & stays_unknown:
             self.groups.pop(key.values, None)
 
         # All other ready kinds are known from now on, reported or not.
@@ -640,14 +644,10 @@ class NewKinds(Condition):
             self.state.closing.append(self._notification(self._counted.unnamed, self._counted.unnamed_kinds))
         self._counted = StoredKinds()
 
-    async def _without_ignored(self, tables: Tables, kinds: Sequence[MessageKind]) -> list[MessageKind]:
-        """Remove the masked texts (*forms*) of errors that a user has marked as ignored from each kind.
-
-        A kind whose forms are all ignored is left out of the result.
-        """
+    async def _ignored(self, tables: Tables) -> dict[GroupForm, bool]:
+        """Return the candidates that users have ignored, and for each whether that is by a limited mark."""
         matches = {form: _matches(candidate) for form, candidate in self._candidates().items()}
-        ignored = await ignored_forms(tables, self.rule, matches, self._now_ms)
-        return _without_forms(kinds, ignored)
+        return await ignored_forms(tables, self.rule, matches, self._now_ms)
 
     async def _pair_with_events(self, tables: Tables, kinds: Sequence[MessageKind]) -> Pairing:
         """Find the forms that are one error with an event or a logged line. None are, if that costs too much."""

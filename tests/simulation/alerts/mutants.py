@@ -48,9 +48,9 @@ def _without_delay(advance, windows, *arguments, **named):
     advance(windows, *arguments, **named)
 
 
-@mutant("ignored kinds are reported", NewKinds, "_without_ignored")
-async def _with_ignored(_without_ignored, _condition, _tables, kinds):
-    return kinds
+@mutant("ignored kinds are reported", NewKinds, "_ignored")
+async def _nothing_ignored(_ignored, _condition, _tables):
+    return {}
 
 
 @mutant("`for` is over one window too soon", minimum_duration, "has_lasted")

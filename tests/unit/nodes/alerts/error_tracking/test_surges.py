@@ -117,6 +117,12 @@ async def test_a_rule_reports_what_a_limited_mark_leaves_open():
         await sleep(5)
         assert told(world) == [(2,), (4, "resolved_at")]
 
+        fail(world, route="/cart")
+        await sleep(30)
+        fail(world, 5, route="/pay")
+        await sleep(30)
+        assert told(world)[2:] == [(5,)], "the ignored route must not make the kind known"
+
 
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
