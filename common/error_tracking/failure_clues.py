@@ -164,11 +164,11 @@ def add_routes_of_paths(reports: Collection[Report]) -> None:
     """
     routes_by_path = defaultdict[str, set[str]](set)
     for report in reports:
-        if report.lines.is_sent:
+        if report.lines.sender is Sender.EVENT:  # An SDK's log has a path at most, like any other line.
             for path in report.clues.paths:
                 routes_by_path[path].add(dict(report.lines.limit_values).get("route", ""))
     for report in reports:
-        if report.clues.paths and not report.lines.is_sent:
+        if report.clues.paths and report.lines.sender is not Sender.EVENT:
             routes = set[str]().union(*(routes_by_path.get(path, ()) for path in report.clues.paths))
             # A route that is only a name, such as that of a controller, may depend on the method too.
             if len(routes) == 1 and (route := routes.pop()).startswith("/"):

@@ -75,6 +75,17 @@ def test_a_line_never_follows_an_event_that_it_contradicts(shop, http, clue):
     assert "copy_of" not in page["occurrence"]
 
 
+def test_a_path_tells_the_route_although_the_sdk_also_sends_its_log(shop):
+    for number in range(8):
+        path = "/checkout" if number % 2 else "/cart/tea"
+        crash(shop, -60 + number, path, sent=number < 2, clue="heading")
+        shop.log(-60 + number, f"Exception on {path} [GET]\n{TRACE}", **{names.SDK: "sentry.python.flask 3.1.0"})
+    shop.mark("ignored", only=CHECKOUT)
+
+    assert open_and_hidden(shop) == [4, 4]
+    assert open_and_hidden(shop, "messages") == [9, 9]
+
+
 def test_uncertain_lines_are_hidden_once_every_route_is(shop):
     for number in range(4):
         crash(shop, -60 + number, "/checkout" if number % 2 else "/cart/tea", access_line=True)
