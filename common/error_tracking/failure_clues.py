@@ -29,7 +29,7 @@ FOREIGN_TRACES = 5  # If two senders each have this many trace ids and share non
 # Flask and Django log a crash below a heading that names the path of its request.
 _HEADING_FIELD = "threefold.heading"
 HEADING = Extract(Builtin.TEXT, r"^[^\n]*(?:Exception on|Internal Server Error:) (?P<path>/\S*)", (_HEADING_FIELD,))
-# What a table must group by, after the stage HEADING, for the arguments of `Report.of`.
+# What a table must group by, after the stage HEADING, for the arguments of `FailureReport.of`.
 # Each list is longer than the one before, and may give many more rows.
 PLACES = CALLER, "@host", ROUTE
 PLACES_AND_PATHS = *PLACES, f"@shape({_HEADING_FIELD})", f"@shape({sentry_fields.REQUEST_URL})"
@@ -54,7 +54,7 @@ class Clues(NamedTuple):
 
 
 @dataclass(eq=False, slots=True)
-class Report:
+class FailureReport:
     """A row of one error's messages that have the same clues, and the same trace id if they have one."""
 
     lines: Occurrences
@@ -71,7 +71,7 @@ class Report:
         heading: str | None = None,
         url: str | None = None,
         trace: str | None = None,
-    ) -> "Report":
+    ) -> "FailureReport":
         """Build the report of some lines from their values of ALL_SOURCES."""
         clues = Clues(
             environment=environment_key(lines.environment),
@@ -84,7 +84,7 @@ class Report:
         return cls(lines, clues, trace or "")
 
     @classmethod
-    def of_message(cls, lines: Occurrences, message: Message) -> "Report":
+    def of_message(cls, lines: Occurrences, message: Message) -> "FailureReport":
         """Like `of`, for a row that counts only this message."""
         fields = fields_of(message.fields)
         cause = root_cause(message.msg, fields)
@@ -107,7 +107,7 @@ class Report:
         return self.lines.last_ms
 
 
-def make_comparable(reports: Sequence[Report]) -> None:
+def make_comparable(reports: Sequence[FailureReport]) -> None:
     """Adjust the clues of one error's messages for `contradict`."""
     sent = [report for report in reports if report.lines.is_sent]
     logged = [report for report in reports if not report.lines.is_sent]
@@ -157,7 +157,7 @@ def are_from_different_tracers(traces: set[str], other_traces: set[str]) -> bool
     return has_enough and traces.isdisjoint(other_traces)
 
 
-def add_routes_of_paths(reports: Collection[Report]) -> None:
+def add_routes_of_paths(reports: Collection[FailureReport]) -> None:
     """Give each line that names a path the route of the events with that path, even if its own event was lost.
 
     Call this before `make_comparable`, which adds paths that are only possible.

@@ -23,7 +23,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from common import ids
-from common.error_tracking.failure_clues import Report, are_from_different_tracers, contradict, differ, make_comparable
+from common.error_tracking.failure_clues import (
+    FailureReport,
+    are_from_different_tracers,
+    contradict,
+    differ,
+    make_comparable,
+)
 from common.error_tracking.logged_copies import WINDOW_MS, distance_ms
 from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences, Sender
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
@@ -127,13 +133,13 @@ def originals_of_copies(messages: Iterable[Message], *, are_all_copies: bool) ->
 
     If the counts show that one sender has every failure, the others `are_all_copies`, whatever their trace ids.
     """
-    reports = [Report.of_message(_row_of(message), message) for message in messages]
+    reports = [FailureReport.of_message(_row_of(message), message) for message in messages]
     make_comparable(reports)
-    by_sender = defaultdict[Sender, list[Report]](list)
+    by_sender = defaultdict[Sender, list[FailureReport]](list)
     for report in reports:
         by_sender[report.lines.sender].append(report)
 
-    def remoteness(pair: tuple[Report, Report]) -> tuple[bool, int]:
+    def remoteness(pair: tuple[FailureReport, FailureReport]) -> tuple[bool, int]:
         copy, original = pair
         return not copy.trace or copy.trace != original.trace, distance_ms(copy.lines, original.lines)
 

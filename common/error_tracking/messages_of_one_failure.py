@@ -18,14 +18,14 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from common.error_tracking.failure_clues import Clues, Report, are_from_different_tracers, contradict
+from common.error_tracking.failure_clues import Clues, FailureReport, are_from_different_tracers, contradict
 from common.error_tracking.logged_copies import WINDOW_MS, runs_of
 from common.error_tracking.marks.error_states import Occurrences, Sender
 
 _OTHER_PATH = frozenset({"?"})  # stands for the paths of a copy if no original has any of them
 
 
-def count_once(reports: Sequence[Report], is_preferred: Callable[[Occurrences], object]) -> list[int]:
+def count_once(reports: Sequence[FailureReport], is_preferred: Callable[[Occurrences], object]) -> list[int]:
     """Return the number of failures in each row.
 
     A failure counts at its best message for which `is_preferred` is true, or else at its best message.
@@ -42,7 +42,7 @@ def count_once(reports: Sequence[Report], is_preferred: Callable[[Occurrences], 
     return list(failures.values())
 
 
-def share_limit_values(reports: Sequence[Report], is_covered: Callable[[Occurrences], object]) -> None:
+def share_limit_values(reports: Sequence[FailureReport], is_covered: Callable[[Occurrences], object]) -> None:
     """Give `partner_values` to the rows that certainly report the same failures as rows which a limited mark covers."""
     bursts = [burst for burst in _bursts(reports) if burst.pairs]
     # The originals come first, so that the SDK's log gets the collector's name for its host by way of the event.
@@ -55,10 +55,10 @@ def share_limit_values(reports: Sequence[Report], is_covered: Callable[[Occurren
         _take_values(partners, burst.links, burst.spare_copies, (burst.copies, burst.originals), is_covered)
 
 
-_Classes = dict[Clues, list[Report]]  # the rows that have the same clues
+_Classes = dict[Clues, list[FailureReport]]  # the rows that have the same clues
 
 
-class _Burst(NamedTuple):
+class _BurstPairing(NamedTuple):
     """The pairing of one sender's messages with the failures that better senders have reported around that time.
 
     Attributes:
@@ -69,15 +69,15 @@ class _Burst(NamedTuple):
 
     copies: _Classes
     originals: _Classes
-    pairs: list[tuple[Report, Report, int]]
+    pairs: list[tuple[FailureReport, FailureReport, int]]
     links: list[tuple[Clues, Clues]]
     spare_copies: set[Clues]
     spare_originals: set[Clues]
 
 
-def _bursts(reports: Sequence[Report]) -> Iterator[_Burst]:
+def _bursts(reports: Sequence[FailureReport]) -> Iterator[_BurstPairing]:
     """Pair the messages of each sender with the failures that the better senders have reported."""
-    failures: dict[Report, int] = {}
+    failures: dict[FailureReport, int] = {}
     for sender in Sender:
         own = {report: report.lines.messages for report in reports if report.lines.sender is sender}
         if own and failures:
@@ -87,7 +87,7 @@ def _bursts(reports: Sequence[Report]) -> Iterator[_Burst]:
             shared = own_traces & other_traces
             are_foreign = are_from_different_tracers(own_traces, other_traces)
 
-            by_trace = defaultdict[str, list[Report]](list)
+            by_trace = defaultdict[str, list[FailureReport]](list)
             for report in unpaired:
                 by_trace[report.trace if report.trace in shared else ""].append(report)
             for trace, rows in by_trace.items():
@@ -98,8 +98,13 @@ def _bursts(reports: Sequence[Report]) -> Iterator[_Burst]:
 
 
 def _paired(
-    run: Sequence[Report], sender: Sender, unpaired: dict[Report, int], *, traces_differ: bool, are_foreign: bool
-) -> _Burst:
+    run: Sequence[FailureReport],
+    sender: Sender,
+    unpaired: dict[FailureReport, int],
+    *,
+    traces_differ: bool,
+    are_foreign: bool,
+) -> _BurstPairing:
     """Pair as many messages of `sender` as possible with those of better senders, and take both from `unpaired`.
 
     Args:
@@ -109,7 +114,7 @@ def _paired(
         traces_differ: no trace id occurs on both sides, so two messages that both have one contradict each other.
         are_foreign: the sides get their ids from different tracers, so such messages may be paired all the same.
     """
-    burst = _Burst(*_copies_and_originals(run, sender), [], [], set(), set())
+    burst = _BurstPairing(*_copies_and_originals(run, sender), [], [], set(), set())
 
     # Paths can be as many as the messages, so an index spares comparing each with each.
     by_path = defaultdict[str, list[Clues]](list)
@@ -117,7 +122,7 @@ def _paired(
         for path in clues.paths or [""]:
             by_path[path].append(clues)
 
-    copies_by_partners = defaultdict[tuple[Clues, ...], list[Report]](list)
+    copies_by_partners = defaultdict[tuple[Clues, ...], list[FailureReport]](list)
     for clues, copies in burst.copies.items():
         on_path = itertools.chain.from_iterable(by_path.get(path, ()) for path in ("", *sorted(clues.paths)))
         fitting = []
@@ -142,7 +147,7 @@ def _paired(
     return burst
 
 
-def _copies_and_originals(run: Sequence[Report], sender: Sender) -> tuple[_Classes, _Classes]:
+def _copies_and_originals(run: Sequence[FailureReport], sender: Sender) -> tuple[_Classes, _Classes]:
     """Group the rows of `sender`, and those of the better senders, by their clues.
 
     A copy keeps only the paths that some original has. Otherwise the lines of /cart/tea, /cart/jam and so on would each
@@ -165,8 +170,8 @@ def _copies_and_originals(run: Sequence[Report], sender: Sender) -> tuple[_Class
 
 
 def _in_order(
-    copies: Iterable[Report], originals: Iterable[Report], unpaired: dict[Report, int]
-) -> Iterator[tuple[Report, Report, int]]:
+    copies: Iterable[FailureReport], originals: Iterable[FailureReport], unpaired: dict[FailureReport, int]
+) -> Iterator[tuple[FailureReport, FailureReport, int]]:
     """Pair each copy with the earliest original within WINDOW_MS, which gives the most pairs."""
     waiting = deque(sorted(originals, key=lambda report: report.first_ms))
     for copy in sorted(copies, key=lambda report: report.first_ms):
@@ -182,7 +187,7 @@ def _in_order(
 
 
 def _take_values(
-    partners: dict[Report, Report],
+    partners: dict[FailureReport, FailureReport],
     links: Sequence[tuple[Clues, Clues]],
     spare: set[Clues],
     sides: tuple[_Classes, _Classes],

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from common.error_tracking import failure_clues
-from common.error_tracking.failure_clues import Report
+from common.error_tracking.failure_clues import FailureReport
 from common.error_tracking.logged_copies import (
     COUNT_PLAN,
     WINDOW_MS,
@@ -90,7 +90,7 @@ def divided_by_limits(
         answer = yield replace(_narrowed(request, alone), plan=encoded_plan(plan))
         kinds = _own_kinds(alone)
         rows = [lines for lines in occurrences_from_rows(plan, answer.rows()) if (lines.scope, lines.key) in kinds]
-        divided += (report.lines for report in _following_as(followed, list(map(Report.of, rows))))
+        divided += (report.lines for report in _following_as(followed, list(map(FailureReport.of, rows))))
 
     if to_pair:
         divided += yield from _read_and_pair(
@@ -159,7 +159,7 @@ def _origin(lines: Occurrences) -> tuple[object, ...]:
 
 def _read_reports(
     request: Tabulate, rows: Sequence[Occurrences], limits: Sequence[str], sources: Sequence[str], step_ms: int
-) -> Reads[list[Report]]:
+) -> Reads[list[FailureReport]]:
     """Read the messages that have the own kinds of `rows`, by their clues."""
     also_by = [Dimension(f"clue_{number}", Value(source)) for number, source in enumerate(sources)]
     plan = occurrences_plan(step_ms, by_sender=True, limits=limits, also_by=also_by)
@@ -169,16 +169,16 @@ def _read_reports(
     start = list(plan.stages[0].writes()).index(also_by[0].name)
     kinds = _own_kinds(rows)
     return [
-        Report.of(lines, *cells[start : start + len(sources)])
+        FailureReport.of(lines, *cells[start : start + len(sources)])
         for cells, lines in zip(table, occurrences_from_rows(plan, table), strict=True)
         if (lines.scope, lines.key) in kinds
     ]
 
 
-def _without(reports: Iterable[Report], matches: Iterable[Report], step_ms: int) -> list[Report]:
+def _without(reports: Iterable[FailureReport], matches: Iterable[FailureReport], step_ms: int) -> list[FailureReport]:
     """Take from `reports` the messages that `matches` has too."""
 
-    def group_of(report: Report) -> object:
+    def group_of(report: FailureReport) -> object:
         return report.lines.origin, report.lines.level, report.first_ms // step_ms, report.clues, report.trace
 
     matched = Counter[object]()
@@ -191,11 +191,11 @@ def _without(reports: Iterable[Report], matches: Iterable[Report], step_ms: int)
         matched[group] -= count
         if count < report.lines.messages:
             lines = report.lines._replace(messages=report.lines.messages - count)
-            rest.append(Report(lines, report.clues, report.trace))
+            rest.append(FailureReport(lines, report.clues, report.trace))
     return rest
 
 
-def _following_as(followed: Iterable[Occurrences], reports: Sequence[Report]) -> Iterator[Report]:
+def _following_as(followed: Iterable[Occurrences], reports: Sequence[FailureReport]) -> Iterator[FailureReport]:
     """Let messages that were read again follow the same events as before, by counting them off in the order of time."""
     kinds = _own_kinds(report.lines for report in reports)
     earlier = defaultdict[object, deque[Occurrences]](deque)
@@ -216,7 +216,9 @@ def _following_as(followed: Iterable[Occurrences], reports: Sequence[Report]) ->
             model = models[0]
             # The last row also stands for the lines that have arrived since.
             count = min(remaining, model.messages) if len(models) > 1 else remaining
-            yield Report(_following_like(model, report.lines._replace(messages=count)), report.clues, report.trace)
+            yield FailureReport(
+                _following_like(model, report.lines._replace(messages=count)), report.clues, report.trace
+            )
             remaining -= count
             models[0] = model._replace(messages=model.messages - count)
             if len(models) > 1 and not models[0].messages:
@@ -227,7 +229,9 @@ def _following_like(model: Occurrences, lines: Occurrences) -> Occurrences:
     return lines._replace(key=model.key, logged_key=model.logged_key, event=model.event, sender=model.sender)
 
 
-def _paired(matches: Sequence[Report], others: Sequence[Report], marks: LimitedMarks) -> list[Occurrences]:
+def _paired(
+    matches: Sequence[FailureReport], others: Sequence[FailureReport], marks: LimitedMarks
+) -> list[Occurrences]:
     """Return the rows of `matches` with their `partner_values` and `failures`."""
     others_by_error = _by_error(others)
     result: list[Occurrences] = []
@@ -245,8 +249,8 @@ def _paired(matches: Sequence[Report], others: Sequence[Report], marks: LimitedM
     return result
 
 
-def _by_error(reports: Iterable[Report]) -> Mapping[_Error, list[Report]]:
-    by_error = defaultdict[_Error, list[Report]](list)
+def _by_error(reports: Iterable[FailureReport]) -> Mapping[_Error, list[FailureReport]]:
+    by_error = defaultdict[_Error, list[FailureReport]](list)
     for report in reports:
         by_error[report.lines.scope, report.lines.key].append(report)
     return by_error

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from common import ids
-from common.error_tracking.failure_clues import Report, make_comparable
+from common.error_tracking.failure_clues import FailureReport, make_comparable
 from common.error_tracking.failure_counts import count_failures, failure_trend, failures_by_row
 from common.error_tracking.logged_copies import WINDOW_MS
 from common.error_tracking.marks.error_states import SENDER_FIELDS, MarksOnEvents, Occurrences, Sender, listed_keys
@@ -208,11 +208,11 @@ def hosts_of(groups: Sequence[LineGroup]) -> list[AffectedValue]:
     That name lasts, unlike a container's, and it has the failures whose events were sampled away.
     """
     hosts = affected(groups, operator.attrgetter("host"))
-    reports_by_error = defaultdict[object, list[Report]](list)
+    reports_by_error = defaultdict[object, list[FailureReport]](list)
     for group in groups:
         if group.host:
             lines = group.as_occurrences()
-            reports_by_error[lines.scope, lines.key].append(Report.of(lines, host=group.host))
+            reports_by_error[lines.scope, lines.key].append(FailureReport.of(lines, host=group.host))
     reports = [report for of_error in reports_by_error.values() for report in of_error]
     for of_error in reports_by_error.values():
         make_comparable(of_error)
