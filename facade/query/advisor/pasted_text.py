@@ -40,7 +40,7 @@ _LABEL = "Messages have the identifier without the text around it."
 _LIST = "No message has all of these identifiers. OR finds any of them."
 
 # A value begins and ends with a letter or a digit, or with one of the signs that paths, addresses and wildcards have.
-_VALUE = re.compile(r"(?:[/@$]|\.+(?=[^\W\d]|/)|[-+](?=\d)|(?<!\*)\*(?!\*))?\w(?:.*[\w/%+])?(?:\*(?!\*))?", re.DOTALL)
+_VALUE = re.compile(r"(?:[/@$]|\.+(?=[^\W\d]|/)|[-+](?=\d)|(?<!\*)\*(?!\*))?\w(?:.*[\w/%+])?(?:-?\*(?!\*))?", re.DOTALL)
 _QUOTES = "\"'`\u2018-\u201f«»"
 _PIECE = re.compile(
     rf"""
@@ -229,7 +229,8 @@ def _visible(text: str, filler: str) -> str:
 
 def _unwrapped(text: str, log: LogFacts) -> Iterator[_PasteReading]:
     """Yield a text without its punctuation, and then only its identifiers. Yield nothing for an ordinary query."""
-    if re.search(r"\(.* OR .*\)", text):  # These parentheses are syntax, so they must stay.
+    # Parentheses around OR are syntax, and the pipe in `host=b| took=100` is meant to be. Neither is punctuation.
+    if re.search(r"\(.* OR .*\)|=[^\s=]+\|", text):
         return
     text = quote_masking.revealed(_NEEDLESS_PARENTHESES.sub(r"\1", quote_masking.hidden(text)))
     pieces = [_piece_of(match, log) for match in _PIECE.finditer(text)]
