@@ -36,6 +36,7 @@ PARTS = {
         *("scripts/mcp_server", "tests/unit/scripts/mcp_server", "tests/interface/commands/mcp_server"),
         # These compare MCP's answers with those of the other interfaces.
         *("tests/unit/facade/query/test_one_grammar.py", "tests/unit/scripts/command_line/test_same_rows.py"),
+        "tests/interface/page/test_same_errors.py",
     ),
     "iceberg": (
         *("scripts/iceberg", "tests/unit/scripts/iceberg", "tests/cluster/iceberg"),
