@@ -198,6 +198,17 @@ def test_the_bucket_alone_restores_the_cluster_without_erased_messages(archived,
     wait_until_archived(archived)
     assert {*texts, "after the restore"} == set(texts_in_bucket())  # merged objects stay for their grace period
 
+    with client(archived.settings.facade.address) as http:  # The address lies across the cut between two parts.
+        assert 200 == http.call("POST", "/v1/ingest", b"a=1&" * 16_382 + b"ada@example.org&b=2").status
+        compact_all(archived)
+        wait_until_archived(archived)
+        parts = set(texts_in_bucket()) - {*texts, "after the restore"}
+        assert 2 == len(parts)
+        outcome = http.call("POST", "/v1/erasures", b'{"query": "ada@example.org", "confirm": true}').document
+    assert 2 == outcome["erased"]
+    wait_until_archived(archived)
+    eventually(lambda: parts.isdisjoint(texts_in_bucket()), timeout_s=WAIT_S, pause=lambda: time.sleep(2))
+
 
 def test_the_spool_is_replaced_and_restored(server, tmp_path):
     """The server ends with the objects of the flood, and one spool for the quiet topic."""
