@@ -170,3 +170,8 @@ def filters_beside(parameters: query_string.Parameters) -> str:
     """Return the conditions of each `q` but the last, as a prefix for a search. Those with stages are left out."""
     others = query_string.as_list(parameters.get("q", ""))[:-1]
     return "".join(f"({other}) " for other in others if other.strip() and "|" not in other)
+
+
+def differing_matches(first: str, second: str) -> str:
+    """Return a search for the messages that match exactly one of two searches."""
+    return f"(({first}) -({second})) OR (({second}) -({first}))"

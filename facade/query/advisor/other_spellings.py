@@ -23,7 +23,7 @@ from common.query.syntax.quoting import quoted
 from common.query.syntax.split_query_text import PipelineReader, merged_filters, read_pipeline
 from common.query.values.text_normalisation import composed
 from facade.api import query_string
-from facade.query.advisor.field_and_value_lookups import StoredLog, filters_beside, range_of
+from facade.query.advisor.field_and_value_lookups import StoredLog, differing_matches, filters_beside, range_of
 from facade.query.advisor.findings import Correction, UrlSpelling
 from facade.query.advisor.rewriting import MAX_CHARACTERS, CorrectedQuery, quote_masking
 from facade.query.handler_dependencies import QueryServices
@@ -93,7 +93,7 @@ def correction(
         if not occurs:
             return occurs
         wider = _widened(typed, formats, spellings_of)
-        return finds(f"{filters}((({wider}) -({typed})) OR (({typed}) -({wider})))")  # A negated term loses matches.
+        return finds(f"{filters}({differing_matches(wider, typed)})")  # A negated term loses matches.
 
     def finds_briefly(search: str) -> bool | None:
         return log.has_match(search, time.monotonic() + BRIEF_S)

@@ -25,7 +25,7 @@ from common.query.syntax.quoting import quoted
 from common.text.invisible_characters import without_invisible
 from facade.api import query_string
 from facade.query.advisor import other_spellings
-from facade.query.advisor.field_and_value_lookups import StoredLog, filters_beside
+from facade.query.advisor.field_and_value_lookups import StoredLog, differing_matches, filters_beside
 from facade.query.advisor.findings import Correction
 from facade.query.advisor.rewriting import MAX_CHARACTERS, CorrectedQuery, ambiguities, quote_masking
 from facade.query.advisor.rewriting.draft_query import LogFacts
@@ -159,14 +159,13 @@ def correction(
         return None
 
     for search, explanation, is_certain in _readings(typed, log):
-        # Only an access log may have the address.
+        # The address may occur only in an access log, where it has %40 in place of @.
         wider = other_spellings.with_url_spellings(search, services.formats)
         for candidate in dict.fromkeys((search, wider)):
             query = f"{candidate} {later_stages}".strip()
             if not _is_valid(query, services):
                 continue
-            changed_matches = f"(({candidate}) -({typed})) OR (({typed}) -({candidate}))"
-            is_found = log.finds(f"{filters}({changed_matches if has_matches else candidate})")
+            is_found = log.finds(f"{filters}({differing_matches(candidate, typed) if has_matches else candidate})")
             # In a large log, one of the two searches may run out of time. The reading is then only offered.
             if is_found or (is_found is None and is_certain and has_matches is False):
                 outlined = outline(query, has_topics=services.has_topics, formats=services.formats)
@@ -229,7 +228,7 @@ def _visible(text: str, filler: str) -> str:
 
 def _unwrapped(text: str, log: LogFacts) -> Iterator[_PasteReading]:
     """Yield a text without its punctuation, and then only its identifiers. Yield nothing for an ordinary query."""
-    # Parentheses around OR are syntax, and the pipe in `host=b| took=100` is meant to be. Neither is punctuation.
+    # Parentheses around OR are syntax, so they stay. So does the pipe in `host=b| took=100`, which has its own hint.
     if re.search(r"\(.* OR .*\)|=[^\s=]+\|", text):
         return
     text = quote_masking.revealed(_NEEDLESS_PARENTHESES.sub(r"\1", quote_masking.hidden(text)))
