@@ -75,9 +75,8 @@ def trend_from_totals(rows: Sequence[Occurrences], messages: Counter[int], step_
     room for them, so the shape is approximate if only some failures have one. Return `messages` itself if there are no
     copies, and None if the other senders cannot all be copies. Then only `failures_by_row` with steps can tell.
     """
-    for lines in rows:
-        if lines.failures is not None:
-            return None
+    if any(lines.failures is not None for lines in rows):
+        return None
     if len({lines.sender for lines in rows}) <= 1:
         return messages
     totals_by_scope: dict[MarkScope, dict[Sender, _SenderTotal]] = defaultdict(lambda: defaultdict(_SenderTotal))

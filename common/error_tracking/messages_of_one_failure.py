@@ -193,7 +193,10 @@ def _take_values(
     sides: tuple[_Classes, _Classes],
     is_covered: Callable[[Occurrences], object],
 ) -> None:
-    """Let the first of a burst's `sides` take the values of its `partners`. Each link begins with that side's clues."""
+    """Copy the limit values of `partners` to the rows of `sides[0]`, where the pairing is certain.
+
+    Each of the `links` has the clues of that side first.
+    """
     own_side, other_side = sides
     # A partner that a spare message could have had as well proves nothing.
     doubtful = {other for clues, other in links if clues in spare}

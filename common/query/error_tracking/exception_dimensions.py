@@ -51,7 +51,7 @@ class OwnWords(NamedTuple):
     """What precedes an exception without a stack trace; see `own_words.py`.
 
     Attributes:
-        form: that of the words in the text or the field that names the exception.
+        form: the masked words before the exception's name, in the text or the field that has it.
         follow_text: the form of the record's text precedes them.
         host: the detail for a host that only the whole text names, or "".
     """

@@ -171,7 +171,7 @@ class Classified(BaseScanReply, frozen=True, kw_only=True):
         forms: the key of a kind lacks the program's own words here, so it may occur several times. A facade that knows
             no words adds those up, and so gets the kinds that its marks are for.
         step_ms: the length of the steps of their trends.
-        words: those of each of the `forms`, or nothing if none has any; see `common.query.error_tracking.own_words`.
+        words: the program's own words for each of the `forms`, or empty if none has any; see `own_words.py`.
     """
 
     forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]

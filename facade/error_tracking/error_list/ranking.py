@@ -47,7 +47,7 @@ def ranked(rows: Iterable[CountedError], order: ErrorOrder, top: int) -> list[Co
         back = [row for row in candidates if row.back and takes_turns]
         return cut(candidates, limit, leaders(candidates, limit, MEASURE_OF.values()) + back, takes_turns=takes_turns)
 
-    # Whoever asks for the three most frequent errors wants just these, so turns are the exception in a short list.
+    # A request for the three most frequent errors must get exactly those, so services rarely share a short list.
     candidates = first_rows(ordered, max(top, FLOOD_KINDS), takes_turns=True)
     return first_rows(candidates, top, takes_turns=order == "priority" and len(ordered) > MANY_KINDS)
 

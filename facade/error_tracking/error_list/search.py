@@ -224,7 +224,7 @@ class ErrorSearch:
         return {key: _sum_of(list(of_key.values())) for key, of_key in self._paced(parts.items())}
 
     def _open_among(self, keys: list[str], occurrences: Sequence[Occurrences]) -> Iterator[str]:
-        """Yield those that count as open among some kinds that the query for the `occurrences` did not find.
+        """Yield the `keys` that count as open. They are the kinds that the query for `occurrences` did not find.
 
         During an upgrade, two nodes may classify a line differently. If only one of them knows the program's own words,
         a kind is hidden if all lines of its exception are, with either key. For any other kind, no mark is known.

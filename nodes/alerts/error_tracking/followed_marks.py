@@ -13,7 +13,7 @@ class FollowedMarks:
 
     Attributes:
         latest: the latest entry of each mark, by its id.
-        topic: where the reading has got to. It appends to the store of limited marks.
+        topic: holds the read position of all stores, and appends to the store of limited marks.
     """
 
     def __init__(self, client: LogClient, now_ms: Callable[[], int]) -> None:

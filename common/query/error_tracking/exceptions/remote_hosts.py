@@ -67,7 +67,7 @@ def in_exceptions(line: str, trace: str) -> str:
 
 
 def in_whole_text(text: str) -> str:
-    """Return the masked host anywhere in a text that names an exception, if it tells of the network; or ""."""
+    """Return the masked host from anywhere in the text of a network error, or "" for any other text."""
     match = _HOST.search(text) if _NETWORK.search(text.lower()) else None
     return _masked(match[match.lastindex or 0]) if match else ""
 

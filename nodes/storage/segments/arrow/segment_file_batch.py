@@ -229,7 +229,7 @@ class FileBatch(Batch):
         return self._column_where("time", mask).view(pa.int64()) if mask.false_count else self.times()
 
     def has_parts(self) -> bool:
-        """Ask the index first. If it has too many names of fields to tell, it learns the answer here."""
+        """Ask the index first. If it cannot tell, read the column, and cache a negative result in the index."""
         if self.index and not self.index.may_have_long_entries():
             return False
         has_parts = super().has_parts()
@@ -238,7 +238,7 @@ class FileBatch(Batch):
         return has_parts
 
     def levels(self) -> pa.Array:
-        """Return the log level of each message. That of a long entry's later part is not stored, but in its fields."""
+        """Return the log level of each message. Later parts of long entries get theirs from their fields."""
         stored = self._stored_levels()
         if not (stored.null_count and self.has_parts()):
             return stored
