@@ -115,7 +115,9 @@ def test_errors_have_a_position_and_empty_results_a_hint(page, log):
     page.goto(url(log, q="🔥 disk ) full", levels="error"))
     expect(page.locator(".problem mark")).to_have_text(")")
     expect(texts(page)).to_have_count(0)
-    search(page, "rhost=10.0.0.7")
+    search(page, "rhost=10.0.0.7")  # A line has the address as text, so the hint comes with a suggestion.
+    expect(page.locator(".correction")).to_contain_text("Did you mean 10.0.0.7? No message has a field rhost")
+    search(page, "rhost=gateway")
     expect(page.locator(".hint")).to_contain_text("No message has a field rhost")
     search(page, "timeouterror")
     expect(page.locator(".value:first-child mark")).to_have_text(["TimeoutError"] * 3)
