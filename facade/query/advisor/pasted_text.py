@@ -301,6 +301,8 @@ def _word(typed: str) -> _PastedPiece:
         return _PastedPiece(typed, identifiers, is_pasted=bool(identifiers and re.search("#|: ", value)))
     if identifiers and len(words) > 1:  # as in `Order(id=4711)`
         return _PastedPiece(_term_for(value), identifiers, is_pasted=True, has_foreign_label=True)
+    if not identifiers and _ID_NAME.search(value):  # a label without a colon, as in `order id 4711`
+        return _PastedPiece(_term_for(value), is_pasted=True, has_foreign_label=True)
     if typed == value:
         return _PastedPiece(typed, identifiers)
     # Around an ordinary word, as in `[error]` or `close()`, the punctuation may have been meant.

@@ -42,6 +42,8 @@ def get(shared_get, monkeypatch):
         ("<bob@example.org>", "(bob@example.org OR bob%40example.org)", True),
         # These leave out words.
         ("order_id: 100119", "100119", False),
+        ("order id 100119", "100119", False),
+        ("orderId 100119", "100119", False),
         ("order: 100119,", "100119", False),  # The field has only one of the three lines.
         ('{"order": 100119}', "100119", False),
         ("Order #100119.", "100119", False),
