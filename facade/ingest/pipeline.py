@@ -34,6 +34,7 @@ from facade.ingest.encoding.fields import FieldEncoder, exceeds, may_have_lost
 from facade.ingest.encoding.hidden_fields import NoteWriter
 from facade.ingest.encoding.message_maker import Converted, MessageMaker, Split, StorableTimes
 from facade.ingest.encoding.record_splitting import Divider
+from facade.ingest.entry_grouping import EntryPart
 from facade.ingest.filters.dropping_records import Offload
 from facade.ingest.filters.masking import stored_record
 from facade.ingest.filters.nested_masking import masked_nested
@@ -145,7 +146,7 @@ class IngestPipeline:
 
         limits = self._maker.limits
         if is_part:
-            parts = [resent_parts.ResentPart(row, uuid.UUID(entry[row].id).int, records[row].fields) for row in rows]
+            parts = [EntryPart(row, uuid.UUID(entry[row].id).int, records[row].fields) for row in rows]
             masked = resent_parts.refitted(parts, [masked[row] for row in rows], limits.message_bytes, self._divider)
         results = []
         for row, record in zip(rows, masked, strict=True):
@@ -221,7 +222,7 @@ class IngestPipeline:
     def _with_joined_masks(self, items: Iterable[Item]) -> Iterator[Any]:
         """Mask the records that arrive as parts together. They then pass the masks again, like any other record."""
 
-        def prepared(parts: Sequence[resent_parts.ResentPart], records: Sequence[LogRecord]) -> list[LogRecord]:
+        def prepared(parts: Sequence[EntryPart], records: Sequence[LogRecord]) -> list[LogRecord]:
             masked = resent_parts.masked(records, self._masked_parts)
             return resent_parts.refitted(parts, masked, self._maker.limits.message_bytes, self._divider)
 

@@ -3,87 +3,105 @@
 The masks see the joined entry, but each part keeps its own text, because an import must store the same under each id
 however the export is divided. A mask can be longer than its secret. What then no longer fits a part moves on to the
 next one, and the last part is split again like any long record.
+
+That needs the parts in one request, so our own senders do not end a request among them.
 """
 
+import bisect
 import itertools
-import uuid
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from common.formats.entry_parts import ENTRY, PART, number_of, total_of
+from common.formats.entry_parts import ENTRY, MOVED, PART, number_of
 from facade.ingest.bulk_json_helpers import rows_with
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.encoding.record_splitting import Divider, hash_of, piece_count, with_carried_over
-from facade.ingest.filters.masking import record_of
+from facade.ingest.encoding import moved_fields
+from facade.ingest.encoding.record_splitting import Divider, hash_of, piece_count, with_carried_over, with_line_ends
+from facade.ingest.entry_grouping import EntryPart, entries_among, is_complete, may_continue
+from facade.ingest.filters.masking import Masker, record_of
+from facade.ingest.json_decoding import json_in
 from facade.ingest.record_types import DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord
 
-OPEN_ENTRIES = 20  # A stray part is compared with so many incomplete entries before it.
 HELD_RECORDS = 10_000  # In an upload, the parts of an entry are found if they lie within so many records.
+WAITING_CHARACTERS = 8_000_000  # A sender holds back at most so much text.
 
-
-class ResentPart(NamedTuple):
-    """A part that has arrived.
-
-    Attributes:
-        row: its index in the caller's list.
-        position: its id as a number. The parts of an entry usually have consecutive ones.
-    """
-
-    row: int
-    position: int
-    fields: Mapping[str, Any]
-
-    @property
-    def number(self) -> int:
-        return number_of(self.fields)
-
+_LINKS = (PART, ENTRY, MOVED)
 
 DividerFactory = Callable[[LogRecord], Divider]
-Prepare = Callable[[Sequence[ResentPart], Sequence[LogRecord]], list[LogRecord]]
+Prepare = Callable[[Sequence[EntryPart], Sequence[LogRecord]], list[LogRecord]]
 
 
-def entries_among(parts: Iterable[ResentPart]) -> list[list[ResentPart]]:
-    """Group parts that come in any order by their entries, and sort each entry by its numbers.
+class WaitingParts:
+    """Holds back the items of a stream while a long entry in it is unfinished, so that its parts are sent together."""
 
-    Parts without a hash are grouped by a guess if their ids are not consecutive. That can only make the masks see more.
+    def __init__(self) -> None:
+        self.items: list[Item] = []
+        self._parts: list[EntryPart] = []
+        self._characters = 0
+
+    def released(self, items: Iterable[Item], *, has_paused: bool = False) -> list[Item]:
+        """Add some items, and return those that need not wait. After a pause, only a part at the very end waits."""
+        for item in items:
+            if isinstance(item, LogRecord):
+                self._characters += len(item.text)
+                if PART in item.fields and number_of(item.fields):
+                    self._parts.append(EntryPart.of_record(len(self.items), item.fields))
+            self.items.append(item)
+
+        open_rows = [part.row for entry in entries_among(self._parts) if may_continue(entry) for part in entry]
+        waits = len(self.items) - 1 in open_rows if has_paused else bool(open_rows)
+        if waits and len(self.items) < HELD_RECORDS and self._characters < WAITING_CHARACTERS:
+            return []
+        released, self.items, self._parts, self._characters = self.items, [], [], 0
+        return released
+
+
+def end_of_whole_entries(lines: Sequence[str], most: int, maskers: Sequence[Masker], *, end: str) -> int:
+    """Return how many of the collector's lines can be stored now, up to `most`, if some of them are exported parts.
+
+    The rest comes again. `end` is as in `FileChunk`. At "limit", some lines must be taken. An entry that is too long
+    for one request is then divided between two parts across which the masks see no secret.
     """
-    runs: dict[tuple[str, int], dict[int, ResentPart]] = {}
-    repeated = []
-    for part in sorted(parts, key=lambda part: part.position):
+    parts = []
+    texts = {}
+    for row, line in enumerate(lines):
         checkpoint()
-        run = runs.setdefault((_hash_in(part), part.position - part.number), {})
-        if run.setdefault(part.number, part) is not part:
-            repeated.append({part.number: part})
+        exported = json_in(line) if PART in line else None
+        if isinstance(exported, dict):
+            fields = {**exported, **exported["fields"]} if isinstance(exported.get("fields"), dict) else exported
+            texts[row] = str(exported.get("msg", ""))
+            if number_of(fields):
+                parts.append(EntryPart.of_record(row, fields))
 
-    # A collector may have sent an entry in several requests, and a retry may have stored some of its parts later.
-    entries = []
-    incomplete: dict[str, list[dict[int, ResentPart]]] = {}  # by hash
-    for run in (*runs.values(), *repeated):
-        checkpoint()
-        if is_complete(run.values()):
-            entries.append(run)
+    # An entry whose other parts never come must not hold up the file. So it is unfinished only if its latest part is in
+    # the last line after a pause, or else in the second half of the text.
+    ends = list(itertools.accumulate(map(len, lines)))
+    recent_row = len(lines) - 1 if end == "pause" else bisect.bisect(ends, ends[-1] // 2)
+
+    taken = most
+    for entry in sorted(entries_among(parts), key=lambda entry: -min(part.row for part in entry)):
+        rows = sorted(part.row for part in entry)
+        is_unfinished = may_continue(entry) and rows[-1] >= recent_row
+        if rows[0] >= taken or not (is_unfinished or rows[-1] >= taken):
             continue
-        earlier = incomplete.setdefault(_hash_in(_any_of(run)), [])
-        fitting = [entry for entry in reversed(earlier[-OPEN_ENTRIES:]) if _may_be_of(entry, run)]
-        if fitting:
-            max(fitting, key=lambda entry: _equal_fields(entry, run)).update(run)
-        else:
-            earlier.append(run)
-            entries.append(run)
-    return [[entry[number] for number in sorted(entry)] for entry in entries]
-
-
-def is_complete(parts: Collection[ResentPart]) -> bool:
-    """True if some parts with different numbers are a whole entry."""
-    last = max(parts, key=lambda part: part.number)
-    return total_of(last.fields) == str(last.number) == str(len(parts))
+        if rows[0] or end != "limit":
+            taken = rows[0]
+            continue
+        ended = with_line_ends([texts[part.row] for part in entry])
+        text = "".join(ended)
+        cuts = list(itertools.accumulate(map(len, ended[:-1])))
+        row_after_cut = (max(earlier.row, later.row) for earlier, later in itertools.pairwise(entry))
+        for row, cut in sorted(zip(row_after_cut, cuts, strict=True), reverse=True):
+            checkpoint()
+            if row <= taken and all(masker.safe_cut(text, cut) == cut for masker in maskers):
+                return row
+    return taken
 
 
 def masked(records: Sequence[LogRecord], mask: Callable[[list[LogRecord]], list[LogRecord]]) -> list[LogRecord]:
     """Mask the parts of an entry together. The fields that tie them together stay, whatever a pattern matches."""
-    links = [{name: record.fields[name] for name in (PART, ENTRY) if name in record.fields} for record in records]
+    links = [{name: record.fields[name] for name in _LINKS if name in record.fields} for record in records]
     unlinked = [
         replace(record, fields={name: value for name, value in record.fields.items() if name not in link})
         for record, link in zip(records, links, strict=True)
@@ -95,7 +113,7 @@ def masked(records: Sequence[LogRecord], mask: Callable[[list[LogRecord]], list[
 
 
 def refitted(
-    parts: Sequence[ResentPart], records: Sequence[LogRecord], most_bytes: int, divider_for: DividerFactory
+    parts: Sequence[EntryPart], records: Sequence[LogRecord], most_bytes: int, divider_for: DividerFactory
 ) -> list[LogRecord]:
     """Return a record for each part of an entry, after moving what does not fit a message on to the next part.
 
@@ -145,9 +163,7 @@ def _with_prepared_parts(items: list[Item], prepared: Prepare) -> list[Item]:
             if number_of(record.fields) and not record.original():
                 records[row] = record
 
-    for entry in entries_among(
-        ResentPart(row, _position(record, row), record.fields) for row, record in records.items()
-    ):
+    for entry in entries_among(EntryPart.of_record(row, record.fields) for row, record in records.items()):
         results = _with_hash(entry, prepared(entry, [records[part.row] for part in entry]))
         for part, record in zip(entry, results, strict=True):
             if record != records[part.row]:
@@ -155,7 +171,7 @@ def _with_prepared_parts(items: list[Item], prepared: Prepare) -> list[Item]:
     return items
 
 
-def _with_hash(entry: Sequence[ResentPart], records: list[LogRecord]) -> list[LogRecord]:
+def _with_hash(entry: Sequence[EntryPart], records: list[LogRecord]) -> list[LogRecord]:
     """Give a hash to parts that only their former ids tie together, because an upload gives them new ids."""
     has_ids = all(part.position != part.row for part in entry)
     are_consecutive = len({part.position - part.number for part in entry}) == 1
@@ -177,25 +193,22 @@ def _single_records(item: Item) -> Iterable[Item]:
     return item.records() if isinstance(item, DecodedBatch) else [item]
 
 
-def _position(record: LogRecord, row: int) -> int:
-    """Return the id that a line of an export has had, which is a field now, or else the record's row."""
-    try:
-        return uuid.UUID(str(record.fields.get("id"))).int
-    except ValueError:
-        return row
-
-
 def _refitted_run(
-    run: list[LogRecord], first: ResentPart, most_bytes: int, divider_for: DividerFactory, *, is_whole: bool
+    run: list[LogRecord], first: EntryPart, most_bytes: int, divider_for: DividerFactory, *, is_whole: bool
 ) -> list[LogRecord]:
     """Refit consecutive parts. `is_whole` says that they are all parts of their entry."""
     # A field that no longer fits moves to the end of the text.
     all_fields = []
     texts = [record.text for record in run]
+    lines = []
     for record in run:
-        fields, lines = divider_for(record).without_excess_fields(record)
+        fields, own_lines = divider_for(record).without_excess_fields(record)
         all_fields.append(fields)
-        texts[-1] = "\n".join([texts[-1], *lines])
+        lines += own_lines
+    if lines:
+        texts[-1] = "\n".join([texts[-1], *(line for _, line in lines)])
+        note = moved_fields.note_of(lines, earlier=str(all_fields[-1].get(MOVED, "")))
+        all_fields[-1] = {**all_fields[-1], MOVED: note}
     texts = with_carried_over(texts, most_bytes)
 
     # More parts need new numbers. Parts that are not here may have those already, so these also get a new hash.
@@ -214,21 +227,3 @@ def _refitted_run(
         if text != record.text:
             record.join(text)
     return results
-
-
-def _hash_in(part: ResentPart) -> str:
-    return str(part.fields.get(ENTRY, ""))
-
-
-def _any_of(entry: Mapping[int, ResentPart]) -> ResentPart:
-    return next(iter(entry.values()))
-
-
-def _may_be_of(entry: Mapping[int, ResentPart], run: Mapping[int, ResentPart]) -> bool:
-    totals = {total_of(_any_of(parts).fields) for parts in (entry, run)} - {"?"}
-    return len(totals) <= 1 and entry.keys().isdisjoint(run.keys())
-
-
-def _equal_fields(entry: Mapping[int, ResentPart], run: Mapping[int, ResentPart]) -> int:
-    fields = _any_of(entry).fields
-    return sum(fields.get(name) == value for name, value in _any_of(run).fields.items())

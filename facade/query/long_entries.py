@@ -1,126 +1,126 @@
-"""Finds the parts of a log entry that was too long for one message, and joins them again.
+"""Reads the stored parts of a log entry that was too long for one message, and joins them again.
 
-The parts of an entry lie in the order of their numbers, and share the hash in the field ENTRY. Equal entries have equal
-hashes, so a number out of order shows where the next entry begins. Parts without a hash certainly belong together if
-their ids count up with their numbers, and no other entry is interleaved with them. Otherwise they probably do if they
-have nearly the same time and agree in their fields, which is enough to show them, but not to erase them.
+Most entries have consecutive ids, by which they are read. The parts of all others are found by a search.
+`facade.ingest.entry_grouping` decides which of the parts that were read belong together.
 """
 
-import bisect
-import re
 import uuid
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from common import ids
-from common.formats.entry_parts import ANY_PART, ENTRY, PART, is_part, number_of, total_of
-from common.protocol.log_message import FieldValue, Message, canonical, fields_of, text_bytes
-from common.protocol.requests_and_replies import Page, Read
-from common.query.conditions.condition_tree import And, Condition, Contains, Equals, Regex
+from common.flow_control.batches import batched
+from common.formats.entry_parts import ANY_PART, ENTRY, PART, is_part, total_of
+from common.protocol.log_message import Message, canonical, fields_of
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
+from common.query.conditions.condition_tree import And, Condition, Contains, OneOf, Regex
 from common.query.protocol.search import encoded_search
-from common.query.values.text_normalisation import as_text, folded
+from common.query.values.text_normalisation import as_text
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.ingest.encoding.fields import GAP
 from facade.ingest.encoding.record_splitting import with_line_ends
+from facade.ingest.entry_grouping import EntryPart, are_all_parts, certain_run, may_be_related, messages_by_entry
 from facade.query.client.parallel_scans import DividedScan
 
 # An entry without a time of its own is dated part by part, and a retry may store some of them much later.
 HASHED_WINDOW_MS = 3_600_000
 UNHASHED_WINDOW_MS = 2_000
-MOST_UNHASHED_PARTS = 4_096  # One request has fewer, so no certain part has an id that is further away.
-PAGE_PARTS = 16  # So many are read at once, which is up to 2 MB.
+MOST_RUN_PARTS = 4_096  # One request has fewer, so no part of a run has an id that is further away.
+USUAL_RUN_PARTS = 100  # With the default limits, it has fewer than these.
+HASHES_BYTES = 8_000  # One search has hashes of so many bytes, which usually is 500 entries.
 
 IS_PART = And((Contains(PART, ""), Regex(PART, ANY_PART)))  # The first term lets indexes rule out most segments.
 
 
-def parts_of(
-    client: Client, message: Message, timing: Timing, most: int = 0, *, may_guess: bool = False
-) -> list[Message]:
-    """Return the stored parts of a message's entry in their order, or only the message if it is a whole entry.
+class StoredEntry(NamedTuple):
+    """The parts of a long entry that were found.
 
-    With `most`, the parts after the message are read only until there are so many in all. With `may_guess`, the result
-    includes parts that only probably belong to the entry.
+    Attributes:
+        given: the part for which it was read.
+        parts: in their order.
+        with_same_hash: if some are missing, the nearby parts of this entry and of equal ones, without their texts.
+    """
+
+    given: Message
+    parts: list[Message]
+    with_same_hash: Sequence[Message] = ()
+
+
+def entries_of(client: Client, given: Iterable[Sequence[Message]], timing: Timing) -> Iterator[StoredEntry]:
+    """Yield the entry of each given part once, with the parts that certainly belong to it.
+
+    `given` has the parts in pages, within which no part is read again. The entries come in no particular order.
+    """
+    done = set[str]()
+    scattered = []  # the given parts whose entries need a search, without their texts
+    for page in given:
+        at_hand = {part.id: part for part in page}
+        for part in page:
+            if part.id in done:
+                continue
+            run = _run_of(client, part, at_hand)
+            done.update(member.id for member in run)
+            if are_all_parts(run) or not _hash_of(part):
+                yield StoredEntry(part, run)
+            else:
+                scattered.append(part._replace(msg=""))
+
+    by_hash: dict[tuple[str, str], list[Message]] = {}
+    for part in scattered:
+        by_hash.setdefault((part.topic, _hash_of(part)), []).append(part)
+    for keys in batched(by_hash, lambda key: len(key[1]), max_bytes=HASHES_BYTES, max_items=HASHES_BYTES):
+        wanted = {part.id: part for key in keys for part in by_hash[key]}
+        for related in _with_hashes_of(client, wanted.values(), timing):
+            for entry in messages_by_entry(related):
+                entry_ids = [part.id for part in entry]
+                parts = read(client, entry_ids) if not wanted.keys().isdisjoint(entry_ids) else []
+                if first_given := next((part for part in parts if part.id in wanted), None):
+                    yield StoredEntry(first_given, parts, () if are_all_parts(parts) else related)
+
+
+def parts_of(client: Client, message: Message, timing: Timing, most: int = MOST_RUN_PARTS) -> list[Message]:
+    """Return the first `most` stored parts of a message's entry, or only the message if it is a whole entry.
+
+    The result includes parts that only probably belong to the entry, so it is not fit for an erasure.
     """
     if not is_part(message):
         return [message]
-    parts = [message]
-    first = last = number_of(fields_of(message.fields))
+    if are_all_parts(run := _run_of(client, message, {})):
+        return run[:most]
 
-    earlier = _neighbours(client, message, timing, newest_first=True, may_guess=may_guess)
-    while first > 1:
-        number, part = next(earlier, (first, message))
-        if number >= first:  # There is no further part, or it is of the previous entry.
-            break
-        first = number
-        parts.append(part)
-    parts.reverse()
-
-    later = _neighbours(client, message, timing, newest_first=False, may_guess=may_guess)
-    while str(last) != _total(parts[-1]) and not 0 < most <= len(parts):
-        number, part = next(later, (last, message))
-        if number <= last:
-            break
-        last = number
-        parts.append(part)
-    is_certain = may_guess or ENTRY in fields_of(message.fields) or not _is_interleaved(client, parts, timing)
-    return parts if is_certain else [message]
+    # Leave out the rest of a huge entry, unless the expression for that would be long.
+    numbers = "|".join(map(str, range(1, most + 1)))
+    wanted = Regex(PART, f"^(?:{numbers})/") if most <= USUAL_RUN_PARTS else IS_PART
+    own = EntryPart.of_message(0, message)
+    window_ms = HASHED_WINDOW_MS if own.entry_hash else UNHASHED_WINDOW_MS
+    condition = And((_has_hash([own.entry_hash]) if own.entry_hash else IS_PART, wanted))
+    nearby = _matches_near(client.within((message.topic,)), condition, [message], window_ms, timing)
+    related = [other for other in nearby if may_be_related(own, EntryPart.of_message(0, other))]
+    entry = next(entry for entry in messages_by_entry([*related, message]) if message in entry)
+    return read(client, [part.id for part in entry[:most]], {message.id: message})
 
 
-def consecutive_parts(client: Client, part: Message, at_hand: Mapping[str, Message]) -> list[Message] | None:
-    """Return all parts of an entry that has a hash and consecutive ids, as most do. Return None for any other.
-
-    That is much cheaper than the searches of `parts_of`. Only the parts that are not `at_hand` are read, by their ids.
-    """
-    fields = fields_of(part.fields)
-    total = total_of(fields)
-    if ENTRY not in fields or not re.fullmatch("[1-9][0-9]?", total):  # One request has fewer than 100 parts.
-        return None
-    before_first = uuid.UUID(part.id).int - number_of(fields)
-    numbers = {str(uuid.UUID(int=(before_first + number) % 2**128)): number for number in range(1, int(total) + 1)}
-
-    missing = [part_id for part_id in numbers if part_id not in at_hand]
-    fetched = {other.id: other for other in client.within((part.topic,)).find_all(missing)}
-    parts = []
-    for part_id, number in numbers.items():
-        other = at_hand.get(part_id) or fetched.get(part_id)
-        if other is None or other.topic != part.topic:
-            return None
-        other_fields = fields_of(other.fields)
-        if (other_fields.get(ENTRY), other_fields.get(PART)) != (fields[ENTRY], f"{number}/{total}"):
-            return None
-        parts.append(other)
-    return parts if part.id in numbers else None
-
-
-def is_complete(parts: Sequence[Message]) -> bool:
-    """True if a result of `parts_of` has all parts of its entry."""
-    return str(len(parts)) == _total(parts[-1])
-
-
-def parts_among(client: Client, message_ids: Collection[str], timing: Timing) -> Iterator[Message]:
-    """Yield those messages with the given ids that are parts. A log without parts takes a single search."""
+def parts_among(client: Client, message_ids: Collection[str], timing: Timing) -> Iterator[list[Message]]:
+    """Yield those messages with the given ids that are parts, in pages. A log without parts takes a single search."""
     wanted = sorted(message_ids)
-    index = 0
-    while index < len(wanted):
-        # Find the first part from the next wanted id on. No id before that one can be a part.
-        after, before = ids.previous(wanted[index]), ids.following(wanted[-1])
-        part = next(_matches(client, IS_PART, after, before, timing, limit=1), None)
-        if part is None:
-            return
-        index = bisect.bisect_right(wanted, part.id)
-        if wanted[index - 1] == part.id:
-            yield part
+    if not wanted:
+        return
+    after, before = ids.previous(wanted[0]), ids.following(wanted[-1])
+    request = Read(after=after, before=before, limit=1, search=encoded_search(IS_PART))
+    with DividedScan(client, request, Page, timing, wanted=1) as pages:
+        first = next((page.entries[0] for page in pages if page.entries), None)
+    wanted = [message_id for message_id in wanted if first and message_id >= first.id]
+    for start in range(0, len(wanted), USUAL_RUN_PARTS):
+        yield list(filter(is_part, client.find_all(wanted[start : start + USUAL_RUN_PARTS])))
 
 
-def with_same_hash(client: Client, part: Message, timing: Timing) -> Iterator[Message]:
-    """Yield the other parts near one that has a hash, which are of its entry or of an equal one."""
-    for newest_first in (True, False):
-        yield from (other for _, other in _neighbours(client, part, timing, newest_first=newest_first, may_guess=False))
-
-
-def joined_text(parts: Sequence[Message]) -> str:
-    """Return the texts of the parts as one, including the fields that have moved into them."""
-    return "".join(with_line_ends([part.msg for part in parts]))
+def read(client: Client, message_ids: Sequence[str], at_hand: Mapping[str, Message] | None = None) -> list[Message]:
+    """Return the messages with these ids that exist, in the same order. Only those not `at_hand` are fetched."""
+    at_hand = at_hand or {}
+    missing = sorted(message_id for message_id in message_ids if message_id not in at_hand)
+    fetched = {message.id: message for message in client.find_all(missing)}
+    return [message for message_id in message_ids if (message := at_hand.get(message_id) or fetched.get(message_id))]
 
 
 def joined(parts: Sequence[Message]) -> Message:
@@ -128,7 +128,7 @@ def joined(parts: Sequence[Message]) -> Message:
     first, *later = parts
     if not later:
         return first
-    text = joined_text(parts)
+    text = "".join(with_line_ends([part.msg for part in parts]))
 
     # A stack trace that was too large for a field has moved into the text, and left an excerpt. Move it back.
     fields = dict(fields_of(first.fields))
@@ -144,97 +144,51 @@ def joined(parts: Sequence[Message]) -> Message:
     return first._replace(msg=text)
 
 
-def moved_field(parts: Sequence[Message], name: str) -> str | None:
-    """Return the value of a field that was too large and has moved into the text, or None if none is recognised.
+def _run_of(client: Client, part: Message, at_hand: Mapping[str, Message]) -> list[Message]:
+    """Read the messages around a part by their ids, and return those that are certainly of its entry."""
+    own = EntryPart.of_message(0, part)
+    total = total_of(own.fields)
+    is_total_known = total.isascii() and total.isdecimal() and len(total) < len(str(2**64))
+    if own.entry_hash and not (is_total_known and int(total) <= USUAL_RUN_PARTS):
+        return [part]  # It has come in several requests, so it needs a search anyway.
 
-    The moved fields begin a part of their own, so only the first of them can be told from a line such as `user: ann`
-    in the text. Nothing marks its end, so the value includes any further ones.
-    """
-    label = f"{name}: "
-    texts = with_line_ends([part.msg for part in parts])
-    for index in range(1, len(parts)):
-        if not texts[index].startswith(label):
-            continue
-        # The entry's own text has ended if the previous part needs a line break, or is too short to have been cut.
-        previous = parts[index - 1].msg
-        if texts[index - 1] != previous or 2 * text_bytes(previous) < text_bytes(parts[index].msg):
-            return "".join(texts[index:]).removeprefix(label)
-    return None
+    # Without a hash, the messages just outside the run show whether it is certain.
+    margin = 0 if own.entry_hash else 1
+    earlier = min(own.number - 1, MOST_RUN_PARTS) + margin
+    later = (min(int(total) - own.number, MOST_RUN_PARTS) if is_total_known else USUAL_RUN_PARTS) + margin
+    positions = range(max(own.position - earlier, 0), min(own.position + later + 1, 2**128))
+    other_ids = [str(uuid.UUID(int=position)) for position in positions if position != own.position]
 
-
-def _is_interleaved(client: Client, parts: Sequence[Message], timing: Timing) -> bool:
-    """True if a run of parts directly follows an unfinished entry, or directly precedes the rest of one."""
-    if len(parts) == 1:
-        return False
-    client = client.within((parts[0].topic,))
-    previous, following = ids.previous(parts[0].id), ids.following(parts[-1].id)
-    for part in _matches(client, IS_PART, *ids.around(previous), timing):
-        if str(number_of(fields_of(part.fields))) != _total(part):
-            return True
-    return any(
-        number_of(fields_of(part.fields)) > 1 for part in _matches(client, IS_PART, *ids.around(following), timing)
-    )
+    others = read(client.within((part.topic,)), other_ids, at_hand)
+    messages = [part, *(other for other in others if other.topic == part.topic and is_part(other))]
+    neighbours = [EntryPart.of_message(row, message) for row, message in enumerate(messages)]
+    return [messages[member.row] for member in certain_run(own, neighbours)]
 
 
-def _total(part: Message) -> str:
-    """Return the number of parts that a part states for its entry, or "?"."""
-    return total_of(fields_of(part.fields))
+def _with_hashes_of(client: Client, parts: Collection[Message], timing: Timing) -> Iterable[list[Message]]:
+    """Find the parts that share a hash with any of these. Return a list for each hash and topic, without the texts."""
+    related: dict[tuple[str, str], list[Message]] = {(part.topic, _hash_of(part)): [] for part in parts}
+    condition = And((IS_PART, _has_hash(entry_hash for _, entry_hash in related)))
+    for other in _matches_near(client, condition, parts, HASHED_WINDOW_MS, timing):
+        related.get((other.topic, _hash_of(other)), []).append(other)
+    return related.values()
 
 
-def _neighbours(
-    client: Client, part: Message, timing: Timing, *, newest_first: bool, may_guess: bool
-) -> Iterator[tuple[int, Message]]:
-    """Yield the parts before or after a part that may be of its entry, with their numbers, the nearest first."""
-    fields = fields_of(part.fields)
-    condition = Equals(ENTRY, folded(as_text(fields[ENTRY]))) if ENTRY in fields else IS_PART
-    window_ms = HASHED_WINDOW_MS if ENTRY in fields else UNHASHED_WINDOW_MS
-    time_ms = ids.time_ms(part.id)
-    if newest_first:
-        after, before = ids.first_id(max(time_ms - window_ms, 0)), part.id
-    else:
-        after, before = part.id, ids.last_id(time_ms + window_ms)
-    for other in _matches(client.within((part.topic,)), condition, after, before, timing, newest_first=newest_first):
-        other_fields = fields_of(other.fields)
-        if not _may_be_of_one_entry(fields, other_fields):
-            continue
-        # A facade gives consecutive ids to the parts of an entry that it stores in one step.
-        distance = uuid.UUID(other.id).int - uuid.UUID(part.id).int
-        if may_guess or ENTRY in fields or distance == number_of(other_fields) - number_of(fields):
-            yield number_of(other_fields), other
-        elif abs(distance) > MOST_UNHASHED_PARTS:
-            return
+def _hash_of(part: Message) -> str:
+    return EntryPart.of_message(0, part).entry_hash
 
 
-def _may_be_of_one_entry(fields: Mapping[str, FieldValue], other: Mapping[str, FieldValue]) -> bool:
-    """Check whether the fields of two parts allow them to be of the same entry."""
-    if not number_of(other) or fields.get(ENTRY) != other.get(ENTRY):
-        return False
-    if ENTRY in fields:
-        return True
-    totals = {total_of(fields), total_of(other)} - {"?"}
-    return len(totals) <= 1 and all(fields[name] == other[name] for name in (fields.keys() & other.keys()) - {PART})
+def _has_hash(hashes: Iterable[str]) -> Condition:
+    return OneOf(ENTRY, tuple(sorted(set(hashes))))
 
 
-def _matches(
-    client: Client,
-    condition: Condition,
-    after: str,
-    before: str,
-    timing: Timing,
-    *,
-    newest_first: bool = False,
-    limit: int = PAGE_PARTS,
+def _matches_near(
+    client: Client, condition: Condition, parts: Collection[Message], window_ms: int, timing: Timing
 ) -> Iterator[Message]:
-    """Yield the messages between two ids that meet a condition. They are read `limit` at a time, when needed."""
-    search = encoded_search(condition)
-    while True:
-        request = Read(after=after, before=before, limit=limit, newest_first=newest_first, search=search)
-        with DividedScan(client, request, Page, timing, wanted=limit) as pages:
-            page = next((page for page in pages if page.entries), None)
-        if page is None:
-            return
-        yield from page.entries
-        if newest_first:
-            before = page.entries[-1].id
-        else:
-            after = page.entries[-1].id
+    """Yield the messages around the times of some parts that meet a condition, without their texts."""
+    times_ms = [ids.time_ms(part.id) for part in parts]
+    after, before = ids.first_id(max(min(times_ms) - window_ms, 0)), ids.last_id(max(times_ms) + window_ms)
+    request = Read(after=after, before=before, limit=PAGE_MESSAGES, search=encoded_search(condition))
+    with DividedScan(client, request, Page, timing) as pages:
+        for page in pages:
+            yield from (message._replace(msg="") for message in page.entries)

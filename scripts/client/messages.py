@@ -2,6 +2,7 @@
 
 import json
 import math
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -10,9 +11,11 @@ from typing import Any
 from .log_record_json import text_of
 
 BATCH_MESSAGES, BATCH_BYTES = 1_000, 1_048_576  # The limits on one request. A server stores this much within a second.
+MOST_GROWTH = 8  # To hold whole entries, a request may be so many times as large, which a server still accepts.
 
 Value = str | int | float | bool
 
+_PART = re.compile(rb'"threefold\.part": ?"([0-9]{1,10})/([0-9]{1,10}|\?)"')  # numbers the parts of a long entry
 _OPTIONAL = ("fields", "node", "position", "truncated", "context", "topic")  # members of a message
 _SCALARS = frozenset({str, int, float, bool})
 _ENCODER = json.JSONEncoder(allow_nan=False, check_circular=False, separators=(",", ":"))
@@ -109,16 +112,42 @@ def encoded(value: object) -> bytes:
 
 
 def batches(lines: Iterable[bytes]) -> Iterator[bytes]:
-    """Join lines into request bodies of at most BATCH_MESSAGES lines and about BATCH_BYTES bytes."""
-    batch, size = list[bytes](), 0
+    """Join lines into request bodies of at most BATCH_MESSAGES lines and about BATCH_BYTES bytes.
+
+    A body grows beyond that rather than end among the copied parts of a long entry, which the server masks together.
+    """
+    batch, size, parts = list[bytes](), 0, _PartCounts()
     for line in lines:
         batch.append(line)
         size += len(line)
-        if len(batch) == BATCH_MESSAGES or size >= BATCH_BYTES:
+        if len(batch) < BATCH_MESSAGES and size < BATCH_BYTES:
+            continue
+        may_grow = len(batch) < MOST_GROWTH * BATCH_MESSAGES and size < MOST_GROWTH * BATCH_BYTES
+        if not may_grow or parts.are_whole_entries(batch):
             yield b"".join(batch)
-            batch, size = [], 0
+            batch, size, parts = [], 0, _PartCounts()
     if batch:
         yield b"".join(batch)
+
+
+class _PartCounts:
+    """Counts the parts of long entries in a growing batch. Their order does not matter."""
+
+    def __init__(self) -> None:
+        self._lines = 0  # So many of the batch are counted.
+        self._open = 0  # the first parts minus the last parts
+        self._missing = 0  # the totals that the last parts state, minus all parts
+
+    def are_whole_entries(self, batch: list[bytes]) -> bool:
+        for number, total in _PART.findall(b"".join(batch[self._lines :])):
+            self._missing -= 1
+            if number == b"1":
+                self._open += 1
+            if number == total:
+                self._open -= 1
+                self._missing += int(total)
+        self._lines = len(batch)
+        return not self._open and not self._missing
 
 
 class Lookahead(Iterator[bytes]):

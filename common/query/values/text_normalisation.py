@@ -10,7 +10,7 @@ import json
 import re
 import unicodedata
 
-from common.formats.entry_parts import ENTRY
+from common.formats.entry_parts import ENTRY, MOVED
 from common.protocol.log_message import FieldValue
 
 SPELLINGS = "threefold.numbers"  # the field of `common.query.records.original_number_spellings`
@@ -42,6 +42,7 @@ NOTES = frozenset(
         GUESS_END,
         ZONE_NOTE,
         ENTRY,
+        MOVED,
         NOT_UTF8_NOTE,
     )
 )

@@ -77,11 +77,11 @@ class PageReader:
     def message(self, message_id: str) -> Message | None:
         """Fetch a message by its id, or the first part of its entry. Return None if this reader's topics lack it."""
         message = self.client.find(message_id, self._timing)[0]
-        return message and long_entries.parts_of(self.client, message, self._timing, most=1, may_guess=True)[0]
+        return message and long_entries.parts_of(self.client, message, self._timing, most=1)[0]
 
     def whole_entry(self, message: Message) -> Message:
         """Return a message with the texts of its later parts, if it has any."""
-        parts = long_entries.parts_of(self.client, message, self._timing, most=SHOWN_PARTS + 1, may_guess=True)
+        parts = long_entries.parts_of(self.client, message, self._timing, most=SHOWN_PARTS + 1)
         if len(parts) > SHOWN_PARTS:
             self.omissions.append(f"Only the first {SHOWN_PARTS} parts of this long message are shown.")
         return long_entries.joined(parts[:SHOWN_PARTS])

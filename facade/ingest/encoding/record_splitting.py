@@ -2,7 +2,8 @@
 
 The first part has the start of the text. The rest of the text follows, and then each field that is too large, written
 as `name: value`. All parts have the time of the record and its small fields, so a search by service finds each of them.
-`common.formats.entry_parts` says what ties them together. A *leaf* is a flattened field: a dotted name and a value.
+`common.formats.entry_parts` says what ties them together, and `moved_fields` how those fields are found again. A *leaf*
+is a flattened field: a dotted name and a value.
 """
 
 import hashlib
@@ -14,14 +15,15 @@ from typing import Annotated, Any
 import msgspec
 
 from common.config import Limits
-from common.formats.entry_parts import ENTRY, PART, number_of, total_of
+from common.formats.entry_parts import ENTRY, MOVED, PART, number_of, total_of
 from common.formats.lossless_values import Numeral, unique
-from common.formats.unwrap_inner_message import as_unicode, layers
+from common.formats.unwrap_inner_message import as_unicode
 from common.protocol.log_message import NAME_CHARACTERS, canonical
 from common.query.error_tracking.root_cause_exception import root_cause
 from common.query.levels.log_levels import level_of
 from facade.ingest.bulk_json_helpers import rows_with
 from facade.ingest.cooperative_yielding import checkpoint, slices
+from facade.ingest.encoding import moved_fields
 from facade.ingest.encoding.fields import (
     CUT,
     DROPPED,
@@ -133,9 +135,10 @@ class Divider:
         # The text is cut into pieces. The fields that do not fit follow it as further text.
         most_bytes = self._limits.message_bytes
         leaves = list(_paced(leaves_of(record.fields)))  # the fields with their dotted names
-        first_fields, lines = self._fields_and_lines(record, leaves)
-        kept_text, moved_fields, cut_names = _within(self._entry_bytes, record.text, lines)
-        texts = [*_pieces(kept_text, most_bytes), *_pieces(moved_fields, most_bytes)] or [""]
+        first_fields, lines, is_parsed = self._fields_and_lines(record, leaves)
+        kept_text, lines, cut_names = _within(self._entry_bytes, record.text, lines)
+        moved_text = "\n".join(line for _, line in lines).encode()
+        texts = [*_pieces(kept_text, most_bytes), *_pieces(moved_text, most_bytes)] or [""]
         if cut_names:
             first_fields = {**first_fields, CUT: truncated(",".join(cut_names), NOTES_BYTES // 3)}
         if is_whole and len(texts) == 1:
@@ -154,7 +157,11 @@ class Divider:
             entry = str(record.fields.get(ENTRY, ""))
 
         # The later parts repeat only the small fields, so that a search by service finds them too.
+        note = str(record.fields.get(MOVED, ""))  # A part that has arrived again may have one.
+        if lines or is_parsed:
+            note = moved_fields.note_of(lines, is_parsed=is_parsed, earlier=note)
         repeated_fields = self._repeated_fields(record, leaves)
+        last_fields = self._repeated_fields(record, leaves, note) if note else repeated_fields
         entry = hash_of(record) if entry is None else entry
         link = {ENTRY: entry} if entry else {}  # If the earlier parts have no hash, these must not have one either.
         total = "?" if is_cut else before + len(texts)
@@ -162,18 +169,19 @@ class Divider:
             checkpoint()
             # The first part keeps the key, and no other record's key depends on how many parts there are.
             key = record.key if number == 1 else f"{record.key}.{number}"
-            fields = first_fields if number == 1 else repeated_fields
+            later_fields = last_fields if number == len(texts) else repeated_fields
+            fields = first_fields if number == 1 else later_fields
             with_number = {**fields, PART: f"{before + number}/{total}", **link}
             part = msgspec.structs.replace(record, fields=with_number, key=key)
             part.join(text)  # A protocol that keeps the original line now keeps the part instead.
             yield part
 
-    def without_excess_fields(self, record: LogRecord) -> tuple[Mapping[str, Any], list[str]]:
-        """Return the fields of a record that fit a message, and a line of text for each of the others."""
+    def without_excess_fields(self, record: LogRecord) -> tuple[Mapping[str, Any], list[tuple[str, str]]]:
+        """Return the fields of a record that fit a message, and the name and a line of text for each of the others."""
         if self._encoder.encode_ordinary(["-"], [record.fields]):
             return record.fields, []
-        fields, lines = self._fields_and_lines(record, list(_paced(leaves_of(record.fields))))
-        return fields, [line for _, line in lines]
+        fields, lines, _ = self._fields_and_lines(record, list(_paced(leaves_of(record.fields))))
+        return fields, lines
 
     def cut_record(self, record: LogRecord, parts: int, *, is_in_line: bool, entry: str | None = None) -> CutRecord:
         """Return the state that a later request needs to continue a record of which `parts` parts are stored.
@@ -189,26 +197,36 @@ class Divider:
 
     def _fields_and_lines(
         self, record: LogRecord, leaves: list[Leaf]
-    ) -> tuple[Mapping[str, Any], list[tuple[str, str]]]:
-        """Return the fields that a record's first part keeps, and the names and lines of those that become text."""
+    ) -> tuple[Mapping[str, Any], list[tuple[str, str]], bool]:
+        """Return the fields that a record's first part keeps, and the names and lines of those that become text.
+
+        The third result is True if some are in neither, because they were parsed from the text, which still has them.
+        """
         # If the shared fields alone fill a message, fields are not moved into the text, or every line would be split.
         has_room = self._free_fields > 0 and self._free_bytes > 0
         if not has_room or self._are_stored_whole(record.fields, leaves):
-            return record.fields, []
+            return record.fields, [], False
         fields, too_large = self._choose_fitting_fields(leaves, self._free_bytes)
         lines = _as_lines(too_large, record.text)
         if lines and len(fields) < self._free_fields:
             fields |= self._excerpt_of_trace(too_large, fields)
-        return fields, lines
+        return fields, lines, len(lines) < len(too_large)
 
-    def _repeated_fields(self, record: LogRecord, leaves: list[Leaf]) -> dict[str, Any]:
+    def _repeated_fields(self, record: LogRecord, leaves: list[Leaf], note: str = "") -> dict[str, Any]:
         """Choose the fields that are repeated in each later message when an oversized record is split into several.
 
         These are its level, and as many fields as fit into an eighth of a message's size limit, so that a search by
-        service finds every part. `leaves` are the record's fields as (dotted name, value).
+        service finds every part. `leaves` are the record's fields as (dotted name, value). A `note` becomes the field
+        MOVED, unless it is larger than all fields may be.
         """
-        max_bytes = min(self._free_bytes, self._limits.message_bytes // 8)
-        repeated, _ = self._choose_fitting_fields(leaves, max_bytes)
+        room = self._free_bytes - _encoded_bytes(MOVED, note)
+        has_note = bool(note) and room >= 0
+        max_bytes = min(room if has_note else self._free_bytes, self._limits.message_bytes // 8)
+        repeated, _ = self._choose_fitting_fields([leaf for leaf in leaves if leaf[0] != MOVED], max_bytes)
+        if has_note:
+            if repeated and len(repeated) >= self._free_fields:
+                repeated.popitem()
+            repeated[MOVED] = note
 
         # The level may be stated only at the start of the text, or on some scale. Later parts get it by its name.
         if level := level_of(record.text, {**record.shared, **dict(leaves)}):
@@ -355,11 +373,11 @@ def piece_count(text: str, most_bytes: int) -> int:
     return sum(1 for _ in _pieces(as_unicode(text).encode(), most_bytes)) or 1
 
 
-def _within(most_bytes: int, text: str, lines: list[tuple[str, str]]) -> tuple[bytes, bytes, list[str]]:
-    """Encode a record's text and the lines of its moved fields, and cut off what exceeds `most_bytes` in all.
+def _within(most_bytes: int, text: str, lines: list[tuple[str, str]]) -> tuple[bytes, list[tuple[str, str]], list[str]]:
+    """Cut off what exceeds `most_bytes` in a record's text and the lines of its moved fields together.
 
-    `lines` has each field's name with its line. Return the text, the joined lines, and the names of what has lost its
-    end, where "msg" is the text.
+    `lines` has each field's name with its line. Return the encoded text, what remains of the lines, and the names of
+    what has lost its end, where "msg" is the text.
     """
     kept = []
     cut_names = []
@@ -372,7 +390,8 @@ def _within(most_bytes: int, text: str, lines: list[tuple[str, str]]) -> tuple[b
             room = 0
         room = max(room - len(data), 0)
         kept.append(data)
-    return kept[0], b"\n".join(filter(None, kept[1:])), cut_names
+    kept_lines = [(name, data.decode()) for (name, _), data in zip(lines, kept[1:], strict=True) if data]
+    return kept[0], kept_lines, cut_names
 
 
 def _pieces(data: bytes, most_bytes: int) -> Iterator[str]:
@@ -397,11 +416,8 @@ def _as_lines(leaves: list[Leaf], text: str) -> list[tuple[str, str]]:
     If the record's `text` is JSON or logfmt, a field that was parsed from it is left out, because the text already has
     it.
     """
-
-    def line(name: str, value: object) -> str:
-        return f"{name}: {value if isinstance(value, str) else json_of(value)}"
-
-    # A layer is one level of wrapping in the text, such as a JSON object. `leaves_of` flattens its members.
-    in_text = {line(*leaf) for layer in layers(text, json_in) for leaf in _paced(leaves_of(layer.members))}
-    lines = ((name, line(name, value)) for name, value in leaves)
-    return [(name, written) for name, written in lines if written not in in_text]
+    in_text = set(moved_fields.fields_in(text))
+    written = ((name, moved_fields.as_value(value)) for name, value in leaves)
+    return [
+        (name, f"{name}{moved_fields.AFTER_NAME}{value}") for name, value in written if (name, value) not in in_text
+    ]

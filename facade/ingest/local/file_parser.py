@@ -30,6 +30,7 @@ from facade.ingest.parsing.logfile import LineCounts, LogFile
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import Dated, DecodedBatch, Item, LogRecord
+from facade.ingest.resent_parts import WaitingParts
 
 STALE_S = 60  # when following, undated lines get the time of the last dated line for this long after it was read
 
@@ -99,21 +100,22 @@ class FileParser:
         self._settler = TimeSettler(self._inference.timestamps)
         self._path = path
         self._read_bytes = 0
+        waiting = WaitingParts()
         latest = None  # the time in the last dated line
         dated_at = time.monotonic()  # when that line was read
         for lines in text_lines(self._checking_utf8(self._counted(chain([first], remaining)))):
             file = file or self._file_of(lines)
             # Lines without a time inherit that of the last dated line, but not once STALE_S has passed.
             if latest and time.monotonic() - dated_at > STALE_S:
-                yield from self._store(file.forget_time())
-            yield from self._store(file.add(lines))
+                yield from self._store(waiting.released(file.forget_time()))
+            yield from self._store(waiting.released(file.add(lines)))
             if has_paused():
-                yield from self._store(file.pause())
+                yield from self._store(waiting.released(file.pause(), has_paused=True))
             if file.latest_time != latest:  # after the pause, because a held entry has not set its time yet
                 latest = file.latest_time
                 dated_at = time.monotonic()
         if file:
-            yield from self._store(file.end())
+            yield from self._store([*waiting.items, *file.end()])
 
     def _file_of(self, first_lines: list[str]) -> LogFile:
         """Return the parser for an input. Unlike a log that grows, one that begins like indented JSON is that."""

@@ -1,23 +1,27 @@
 """Prepares the messages of an export for storing. They keep their ids and fields, so few steps apply to them."""
 
-import uuid
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import itertools
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 
-from common import config
+from common import config, ids
 from common.errors import ServiceError
-from common.formats.entry_parts import is_part
+from common.formats.entry_parts import is_part, number_of, total_of
 from common.protocol.log_message import FIELDS_BYTES, MOST_FIELDS, Message, canonical, content_bytes, fields_of
 from common.query.values.text_normalisation import SPELLINGS
+from common.telemetry.metrics import Timing
 from facade.client.client import Client
-from facade.ingest import resent_parts
 from facade.ingest.encoding.fields import fields_json
 from facade.ingest.encoding.message_maker import MessageMaker
+from facade.ingest.entry_grouping import are_all_parts, messages_by_entry
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocol_steps import ProtocolSteps
 from facade.ingest.protocols.body_formats import FormatOptions
+from facade.query import long_entries
 
 HELD_BYTES = 64_000_000  # Parts wait for the rest of their entries until they take so much memory.
+ADDED_PARTS = 32  # Masks add fewer parts than this to the end of a run, unless it has megabytes of secrets.
 PART_BYTES = 1_000  # the memory of a waiting part besides its content
 
 
@@ -45,13 +49,47 @@ class ImportMasker:
 
     def to_store(self, client: Client, messages: Iterable[Message]) -> Iterator[Message]:
         """Yield what to store for the messages. It may be more, if their masks no longer fit. Raises ServiceError."""
-        for entry, is_complete in _entries(messages):
-            if not is_complete and entry[0].topic in self._masked_topics:
-                self.incomplete += 1
-            results = self._pipelines[entry[0].topic].imported(entry, self._steps)
-            yield from results if len(results) == 1 or results == entry else self._repeatable(client, entry, results)
+        for entry in _entries(messages):
+            topic = entry[0].topic
+            parts = entry
+            if topic in self._masked_topics and is_part(entry[0]) and not are_all_parts(entry):
+                parts = self._with_stored_neighbours(client, entry)
+            neighbour_ids = {part.id for part in parts} - {part.id for part in entry}
+            masked = partial(self._masked, parts, neighbour_ids)
+            results = masked(())
+            is_in_place = len(results) == 1 or results == entry
+            yield from results if is_in_place else self._repeatable(client, entry, results, masked)
 
-    def _repeatable(self, client: Client, entry: list[Message], results: list[Message]) -> list[Message]:
+    def _masked(self, parts: list[Message], neighbour_ids: set[str], stored_ids: Collection[str]) -> list[Message]:
+        return self._pipelines[parts[0].topic].imported(parts, self._steps, without=neighbour_ids.union(stored_ids))
+
+    def _with_stored_neighbours(self, client: Client, entry: list[Message]) -> list[Message]:
+        """Fill the gaps of an entry with the adjacent parts that an earlier import has stored, for the masks to see."""
+        client = client.within((entry[0].topic,))
+        numbers = {number_of(fields_of(part.fields)) for part in entry}
+        parts = []
+        has_gap = False
+        for part in entry:
+            fields = fields_of(part.fields)
+            number = number_of(fields)
+            before = after = []
+            if number > 1 and number - 1 not in numbers:
+                before = _stored_neighbour(client, part, -1)
+                has_gap |= not before
+            if str(number) != total_of(fields) and number + 1 not in numbers:
+                after = _stored_neighbour(client, part, 1)
+                has_gap |= not after
+            parts += [*before, part, *after]
+        self.incomplete += has_gap
+        return list({part.id: part for part in parts}.values())  # One stored part may fill a gap from both sides.
+
+    def _repeatable(
+        self,
+        client: Client,
+        entry: list[Message],
+        results: list[Message],
+        masked_without: Callable[[Collection[str]], list[Message]],
+    ) -> list[Message]:
         """Adjust the masked parts of an entry to what the cluster has, so that no text is stored twice or returns.
 
         Nodes ignore an id that they know. That is not enough if text has moved to another id.
@@ -63,7 +101,7 @@ class ImportMasker:
         # Stored parts differ if they had other masks, or were imported without the rest. Keep them, and add the rest.
         known = []
         if any(content != contents[part_id] for part_id, content in stored.items()):
-            results = self._pipelines[entry[0].topic].imported(entry, self._steps, without=stored)
+            results = masked_without(stored)
             known = [
                 part._replace(msg=stored[part.id][0], fields=stored[part.id][1]) for part in entry if part.id in stored
             ]
@@ -91,16 +129,27 @@ def fields_to_store(fields: Mapping[str, object]) -> str:
     return canonical(fields)
 
 
-def _entries(messages: Iterable[Message]) -> Iterator[tuple[list[Message], bool]]:
-    """Yield the parts of each long entry together, wherever they stand, and any other message alone.
+def _stored_neighbour(client: Client, part: Message, step: int) -> list[Message]:
+    """Return the stored part that precedes (-1) or follows (1) a part, with any that its masks have added, or []."""
+    number = number_of(fields_of(part.fields)) + step
 
-    The second value is False if parts are missing.
-    """
+    # It usually has the adjacent id. Its hash may have changed, because an import of it has added parts.
+    adjacent_id = ids.following(part.id) if step > 0 else ids.previous(part.id)
+    series = list(itertools.islice(ids.derived_series(adjacent_id), ADDED_PARTS + 1)) if adjacent_id else []
+    stored = sorted(filter(is_part, client.find_all(series)), key=lambda other: other.id)
+    if stored and number_of(fields_of(stored[0].fields)) == number:
+        return stored
+    others = long_entries.parts_of(client, part, Timing())
+    return [other for other in others if number_of(fields_of(other.fields)) == number]
+
+
+def _entries(messages: Iterable[Message]) -> Iterator[list[Message]]:
+    """Yield the parts of each long entry together, wherever they stand, and any other message alone."""
     held: list[Message] = []
     held_bytes = 0
     for message in messages:
         if not is_part(message):
-            yield [message], True
+            yield [message]
             continue
         held.append(message)
         held_bytes += content_bytes(message) + PART_BYTES
@@ -108,25 +157,14 @@ def _entries(messages: Iterable[Message]) -> Iterator[tuple[list[Message], bool]
             continue
 
         # Make room. The latest incomplete entries go on waiting, because their other parts may still come.
-        entries = _grouped(held)
+        entries = messages_by_entry(held)
         held = []
         held_bytes = 0
-        for entry, is_complete in reversed(entries):
+        for entry in reversed(entries):
             entry_bytes = sum(content_bytes(part) + PART_BYTES for part in entry)
-            if is_complete or held_bytes + entry_bytes > HELD_BYTES // 2:
-                yield entry, is_complete
+            if are_all_parts(entry) or held_bytes + entry_bytes > HELD_BYTES // 2:
+                yield entry
             else:
                 held[:0] = entry
                 held_bytes += entry_bytes
-    yield from _grouped(held)
-
-
-def _grouped(messages: Sequence[Message]) -> list[tuple[list[Message], bool]]:
-    """Group parts by their entries, in the order of their arrival, and say of each entry whether it is complete."""
-    by_topic: dict[str, dict[str, resent_parts.ResentPart]] = {}  # The inner keys are the ids, which may be repeated.
-    for row, message in enumerate(messages):
-        part = resent_parts.ResentPart(row, uuid.UUID(message.id).int, fields_of(message.fields))
-        by_topic.setdefault(message.topic, {})[message.id] = part
-    entries = [entry for parts in by_topic.values() for entry in resent_parts.entries_among(parts.values())]
-    entries.sort(key=lambda entry: max(part.row for part in entry))
-    return [([messages[part.row] for part in entry], resent_parts.is_complete(entry)) for entry in entries]
+    yield from messages_by_entry(held)

@@ -30,7 +30,7 @@ from msgspec import Struct
 from common.config import Limits
 from common.formats import crash_reports, sidekiq_failures
 from common.formats.ansi_colours import ESCAPE, without_colours
-from common.formats.entry_parts import ENTRY, PART
+from common.formats.entry_parts import ENTRY, MOVED, PART
 from common.formats.key_value_pairs import pairs_at_end
 from common.formats.line_joiner import DatedHeader
 from common.formats.line_prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host, sender_fields
@@ -509,7 +509,7 @@ class LineReader:
                 record.fields = {**record.fields, "level": level}
 
         if not RESERVED.isdisjoint(record.fields):  # a line must not write our hidden fields
-            reserved = RESERVED - {ENTRY} if PART in record.fields else RESERVED  # An exported part keeps its hash.
+            reserved = RESERVED - {ENTRY, MOVED} if PART in record.fields else RESERVED  # An exported part keeps these.
             record.fields = {
                 name + EXTRACTED if name in reserved else name: value for name, value in record.fields.items()
             }

@@ -28,6 +28,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.errors import RequestError, TooLargeError
 from common.formats.bytes_to_lines import lines_within, may_end_lines_with_cr, text_lines
+from common.formats.entry_parts import PART
 from common.formats.line_joiner import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry, is_header_by_format
 from common.formats.line_prefixes import Hosts, certain_host
 from common.formats.line_prefixes import names_in as names_in_prefix
@@ -60,6 +61,7 @@ from facade.ingest.parsing.systemd_journal_multiline import join_entries
 from facade.ingest.parsing.wrong_time_zone_detection import depends_on_zone, with_zone_notes
 from facade.ingest.protocols.collector_receipts import ReceiptCheck
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord, ParsedBatch, gathered
+from facade.ingest.resent_parts import end_of_whole_entries
 from facade.json_nesting import check_nesting
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
@@ -605,11 +607,19 @@ class _GrowingFile:
             limit  the same, but the chunk cannot grow, so an entry that fills it must be cut
 
         The attributes `_is_cut*` record such a cut, so that the next chunk can continue the record. An unfinished
-        private key is held back until "close", because the masks must see it in one request.
+        private key is held back until "close", because the masks must see it in one request. So are the exported parts
+        of an unfinished long entry.
         """
         if self._chunk.end == "close":
             return len(self._chunk.data)
-        return self._before_open_key(self._end_of_entries(maskers))
+        cut = self._end_of_entries(maskers)
+        if PART.encode() in self._chunk.data and not (self._is_cut or self._utf_16):
+            offsets = self._line_offsets()
+            lines = [self._chunk.data[start:end].decode(errors="replace") for start, end in itertools.pairwise(offsets)]
+            most = bisect_left(offsets, cut)
+            if cut and (taken := end_of_whole_entries(lines, most, maskers, end=self._chunk.end)) < most:
+                return offsets[taken]
+        return self._before_open_key(cut)
 
     def _before_open_key(self, cut: int) -> int:
         """Return `cut`, or if that is inside a private key, the start of the entry in which the key begins."""

@@ -5,7 +5,7 @@ part of each entry that may match. The facade then reads the other parts, joins 
 """
 
 import itertools
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -37,8 +37,11 @@ from common.query.values.text_normalisation import folded
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.ingest.encoding.fields import GAP
+from facade.ingest.encoding.moved_fields import AFTER_NAME
+from facade.ingest.entry_grouping import are_all_parts
 from facade.query import long_entries
 from facade.query.client.parallel_scans import DividedScan
+from facade.query.erasure import original_records
 from facade.query.search_params import Query
 from facade.regex_thread import offloaded
 
@@ -57,9 +60,9 @@ class MatchingEntries:
     """Finds the long entries that a query matches as a whole.
 
     Attributes:
-        entries: the result of `find`, the oldest first.
-        sample: a part of each of the last `sample_size` entries.
-        uncertain: an id for each entry that may match, but whose parts could not all be found.
+        entries: the result of `find`.
+        sample: a part of each of the newest `sample_size` entries.
+        uncertain: an id for each entry that may match, but whose parts or moved fields could not all be found.
     """
 
     def __init__(self, client: Client, query: Query, sample_size: int, timing: Timing) -> None:
@@ -80,53 +83,57 @@ class MatchingEntries:
         return _warning(self.uncertain)
 
     def find(self, raise_if_cancelled: Callable[[], None]) -> None:
+        def candidates_in(page: Page) -> Sequence[Message]:
+            raise_if_cancelled()
+            return page.entries
+
         query = self._query
         request = Read(after=query.after, before=query.before, limit=PAGE_MESSAGES, search=_candidates(query.search))
         with DividedScan(self._client, request, Page, self._timing) as pages:
-            for page in pages:
+            for entry in long_entries.entries_of(self._client, map(candidates_in, pages), self._timing):
                 raise_if_cancelled()
-                candidates = {candidate.id: candidate for candidate in page.entries}
-                for candidate in page.entries:
-                    raise_if_cancelled()
-                    if candidate.id not in self._decided:
-                        self._decide(candidate, candidates)
+                if entry.given.id not in self._decided:
+                    self._decide(entry)
 
-    def _decide(self, candidate: Message, at_hand: Mapping[str, Message]) -> None:
-        """Test the entry of a part, and add it to `entries` if it matches."""
-        parts = long_entries.consecutive_parts(self._client, candidate, at_hand)
-        parts = parts or long_entries.parts_of(self._client, candidate, self._timing)
-        part_ids = {part.id for part in parts}
+    def _decide(self, stored: long_entries.StoredEntry) -> None:
+        """Test an entry, and add it to `entries` if it matches."""
+        candidate = stored.given
         has_hash = ENTRY in fields_of(candidate.fields)
-        if has_hash and not long_entries.is_complete(parts):
-            parts, part_ids = self._with_equal_entries(parts)
+        parts, part_ids = self._with_equal_entries(stored)
         part_ids -= self._decided
         self._decided |= part_ids
 
         # Without a hash, what the query excludes could be in a stored part that was not found.
-        is_complete = long_entries.is_complete(parts)
+        is_complete = are_all_parts(parts)
         excludes = not all(is_positive for _, is_positive in self._terms)
         may_be_erased = is_complete or has_hash or not excludes
-        entry = _JoinedEntry(parts, _field_names(term for term, _ in self._terms))
+        readings = original_records.readings(parts, _field_names(term for term, _ in self._terms))
+        entry, *others = (_JoinedEntry(parts, reading) for reading in readings)
         run = partial(offloaded, self._client.scheduler, search_cost(self._query.search) * entry.characters)
-        is_erased = may_be_erased and run(partial(is_found, entry, self._staged))
+        results = {may_be_erased and run(partial(is_found, each, self._staged)) for each in (entry, *others)}
+        is_erased = results == {True}
 
-        if not is_complete and (is_erased or run(partial(self._may_match_if_complete, entry, parts))):
+        is_doubtful = not is_complete and (is_erased or run(partial(self._may_match_if_complete, entry, parts)))
+        if is_doubtful or len(results) > 1:
             self.uncertain.append(candidate.id)
         if is_erased:
             subjects = run(partial(matched_subjects, entry, self._staged))
             self.entries.append(MatchedEntry(sorted(part_ids), candidate.topic, subjects))
-            self.sample = [*self.sample, self._to_show(parts, candidate)][-self._sample_size :]
+            sample = sorted([*self.sample, self._to_show(parts, candidate)], key=lambda part: part.id)
+            self.sample = sample[-self._sample_size :]
 
-    def _with_equal_entries(self, parts: list[Message]) -> tuple[list[Message], set[str]]:
+    def _with_equal_entries(self, stored: long_entries.StoredEntry) -> tuple[list[Message], set[str]]:
         """Complete an entry with the parts that share its hash. Also return the ids of all those in the query's range.
 
         A retry can store the parts of equal entries out of order. Then it is unknown which belong together, but that
         does not matter here, because all of these entries match or none does.
         """
+        parts = stored.parts
         own_ids = {part.id for part in parts}
         other_ids = set()
         by_number = {number_of(fields_of(part.fields)): part for part in parts}
-        for part in long_entries.with_same_hash(self._client, parts[0], self._timing):
+        equal_ids = [part.id for part in stored.with_same_hash if part.id not in own_ids]
+        for part in self._client.find_all(equal_ids):
             if by_number.setdefault(number_of(fields_of(part.fields)), part).msg != part.msg:
                 return parts, own_ids  # A sender has given one hash to different entries.
             if self._query.after < part.id and (not self._query.before or part.id < self._query.before):
@@ -152,18 +159,11 @@ class MatchingEntries:
 
 
 class _JoinedEntry(DecodedMessage):
-    """An entry with the text of all its parts. Its level, kind and pattern are those of the first, as in every view.
+    """An entry as it was before it was split. Its level, kind and pattern are those of the first, as in every view."""
 
-    If one of the `tested_fields` has moved into the text, it is a field again.
-    """
-
-    def __init__(self, parts: Sequence[Message], tested_fields: Iterable[str]) -> None:
+    def __init__(self, parts: Sequence[Message], reading: original_records.Reading) -> None:
         first = parts[0]  # If the real first part is missing, a later one stands in.
-        fields = long_entries.joined(parts).fields
-        for name in tested_fields:
-            if name not in fields_of(fields) and (value := long_entries.moved_field(parts, name)) is not None:
-                fields = canonical({**fields_of(fields), name: value})
-        super().__init__(long_entries.joined_text(parts), fields, first.topic, first.id)
+        super().__init__(reading.text, canonical(reading.fields), first.topic, first.id)
         self._first = DecodedMessage(first.msg, first.fields, first.topic, first.id)
         self.level = self._first.level
         self._later = [DecodedMessage("", part.fields) for part in parts[1:]]
@@ -201,12 +201,10 @@ def other_parts(client: Client, message_ids: Collection[str], timing: Timing) ->
     """
     part_ids = set[str]()
     uncertain = []
-    for message in long_entries.parts_among(client, message_ids, timing):
-        if message.id not in part_ids:
-            parts = long_entries.parts_of(client, message, timing)
-            part_ids.update(part.id for part in parts)
-            if not long_entries.is_complete(parts):
-                uncertain.append(message.id)
+    for entry in long_entries.entries_of(client, long_entries.parts_among(client, message_ids, timing), timing):
+        part_ids.update(part.id for part in entry.parts)
+        if not are_all_parts(entry.parts):
+            uncertain.append(entry.given.id)
     return sorted(part_ids.difference(message_ids)), _warning(uncertain)
 
 
@@ -216,7 +214,7 @@ def _warning(uncertain_ids: Sequence[str]) -> str:
     which = "a long entry" if len(uncertain_ids) == 1 else f"{len(uncertain_ids):,} long entries"
     return (
         f"some parts of {which} cannot be identified with certainty, so they stay if they are stored; "
-        f"search for threefold.part=* around {ids.time_text(uncertain_ids[0])}, and erase them by id"
+        f"search for threefold.part=* around {ids.time_text(min(uncertain_ids))}, and erase them by id"
     )
 
 
@@ -232,7 +230,9 @@ def _in_some_part(condition: Condition) -> Condition:
     if not any(map(_reads_text, leaves)):
         # The first part has the fields of the entry, but a large one has moved into the text, or left an excerpt.
         names = _field_names(leaves)
-        moved = (Contains(Builtin.TEXT, folded(f"{name}: ")) for name in names)
+        spellings = [f"{name}{AFTER_NAME}" for name in names]
+        spellings += [name.rpartition(".")[2] + end for name in names for end in ('"', '\\"', "=")]  # JSON and logfmt
+        moved = (Contains(Builtin.TEXT, folded(spelling)) for spelling in spellings)
         return Or((condition, *moved, *(Contains(name, GAP) for name in names)))
 
     match condition:

@@ -8,6 +8,7 @@ import pytest
 from common import ids
 from common.formats.entry_parts import ENTRY, PART
 from common.protocol.log_message import MESSAGE_BYTES, Message, canonical
+from common.protocol.requests_and_replies import Read
 from tests.support.bodies import TIME, TIME_NS, chunk, collect, collect_chunks, ship, upload
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_with, stored
@@ -16,6 +17,7 @@ WORDS = ("ada@example.org", "Grace Hopper", "timeout", "4711", "14711", "Müller
 TERMS = (
     *("ada@example.org", '"Grace Hopper"', "timeout", "4711", "müller", "keep", "ada*org", 'msg~"time.?out"'),
     *("user=ann", "user=*", "amount>50", "level=error", "level<error", "@record(status)>=500", "@service=shop", "ann"),
+    *("sent=*ada*", "got=*ada*", "sent=*timeout*", "got=*keep*", "got=*", 'got~"4711$"', "msg=*ada*", "got", "f7=7"),
 )
 
 
@@ -52,16 +54,26 @@ def padded(chance, words, most_bytes):
     return text + filler * most_bytes + "."
 
 
+def large_fields(chance):
+    """Return fields that move into the text of a long entry. Some lines of their values look like further fields."""
+    filler = chance.choice(("x " * 600, "x\n" * 600, "x" * 1_200))
+    names = chance.sample(("sent", "got", "other"), chance.randrange(4))
+    fields = {name: filler + chance.choice((";", "\nuser: ", "\ngot: ")) + chance.choice(WORDS) for name in names}
+    return fields | {f"f{number}": number for number in range(chance.choice((0, 0, 150)))}
+
+
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(8))
 def test_the_same_records_are_erased_whether_short_or_in_parts(seed):
     chance = random.Random(seed)
     systems = MemorySystem(), MemorySystem()
-    short, long = (http_with(system, message_bytes=512) for system in systems)
+    short = http_with(systems[0])
+    long = http_with(systems[1], message_bytes=512, fields_bytes=1_024)
     for number in range(40):
         words = chance.sample(WORDS, chance.randrange(1, 4))
         fields = {"n": number, "amount": chance.randrange(100), "level": chance.choice(("info", "error"))}
         fields |= chance.sample([("user", "ann"), ("status", 503), ("service", "shop"), ("note", "keep" * 30)], 2)
+        fields |= large_fields(chance)
         send(short, ship({"msg": ";".join(words), **fields}))
         send(long, ship({"msg": padded(chance, words, 512), **fields}))
     assert all(PART in fields for _, _, fields in stored(long))
@@ -147,6 +159,52 @@ def test_a_condition_on_a_field_that_has_moved_into_the_text_is_tested(http):
     assert 0 == erase(http, "request -body=*example.org*")["messages"]
     erase(http, "body=*ada@example.org*")
     assert others == stored(http)
+
+
+@pytest.mark.parametrize("text", ["request", "request: ", "request\n"])
+def test_several_moved_fields_are_told_apart(http, text):
+    large = "Host: shop\n" + "word " * 14_000
+    send(http, ship({"msg": text, "sent": f"{large}\ngot: bob", "got": f"{large}ada"}))
+
+    for query in ("sent=*ada*", "got=*bob*", "Host=*", "msg=*bob*", "-got=*ada*"):
+        preview = erase(http, query)
+        assert (0, None) == (preview["messages"], preview.get("warning")), query
+    erase(http, "sent=*bob got=*ada")
+    assert [] == stored(http)
+
+
+def test_a_field_that_only_the_json_text_still_has_is_tested(http):
+    send(http, upload({"user": "ann", "http": {"body": "word " * 20_000 + "ada"}}))
+
+    assert 0 == erase(http, "http.body=*bob*")["messages"]
+    erase(http, "http.body=*ada*")
+    assert [] == stored(http)
+
+
+@pytest.mark.parametrize(
+    ("query", "is_erased", "warns"),
+    [("sent=*bob*", True, False), ("got=*ada*", True, False), ("got=*bob*", False, False), ("sent=*ada*", False, True)],
+)
+def test_moved_fields_without_a_note_are_erased_only_if_certain(system, http, query, is_erased, warns):
+    """A facade of the previous release writes no note."""
+    moved = f"sent: {'x ' * 600}bob\ngot: {'x ' * 600}ada"
+    store_parts(system, (0, "1/2", "request"), (1, "2/2", moved), **{ENTRY: "a1"})
+
+    assert warns == ("warning" in erase(http, query))
+    assert is_erased == ([] == stored(http))
+
+
+@pytest.mark.parametrize(("distance", "has_hash"), [(1, True), (1, False), (1_000, True)])
+def test_a_preview_makes_no_search_for_each_entry(system, http, distance, has_hash):
+    def searches_for(entries):
+        for n in entries:
+            link = {ENTRY: f"hash{n}"} if has_hash else {}
+            store_parts(system, (2 * n, "1/2", "by ada "), (2 * n + distance, "2/2", "and more"), **link)
+        system.transport.called.clear()
+        assert entries.stop == http.simulate_post("/v1/erasures", json={"query": "ada"}).json["found"]
+        return sum(isinstance(call, Read) and not call.ids for _, call in system.transport.called)
+
+    assert searches_for(range(10)) == searches_for(range(10, 100))
 
 
 def store_parts(system, *rows, **fields):

@@ -3,6 +3,8 @@
 import base64
 import json
 import random
+from datetime import UTC
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,8 +13,13 @@ from common.formats.entry_parts import ENTRY, PART, number_of
 from common.protocol.log_message import MESSAGE_BYTES
 from facade.feature_wiring import ADAPTERS
 from facade.ingest.local import ImportMasker, imported_messages
+from scripts.client import messages as client_messages
+from scripts.client.log_record_json import KEY, MSG
+from scripts.client.log_record_json import TIME as TIME_MEMBER
+from scripts.client.messages import batches, message_line
 from scripts.command_line.admin import export
-from tests.support.bodies import TIME, TIME_NS, chunk, collect_chunks, push, ship
+from scripts.command_line.commands.send_parse import ParsingSender
+from tests.support.bodies import NDJSON, TIME, TIME_NS, chunk, collect_chunks, push, ship
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_of, http_with
 
@@ -157,6 +164,71 @@ def test_parts_that_arrive_apart_lose_no_text_and_show_no_key(new_log, door):
     assert messages == log.messages()
 
 
+def by_import(log, lines):
+    for line in lines:
+        log.load([line])
+
+
+def by_collector(log, lines):
+    data = "".join(lines).encode()
+    while data:
+        end = "limit" if len(data) > 4 * MESSAGE_BYTES else "pause"
+        request = collect_chunks(chunk(data[: 4 * MESSAGE_BYTES], end=end))
+        (result,) = log.http.simulate_post(request.path, body=request.body, headers=request.headers).json["chunks"]
+        assert result["taken"]
+        data = data[result["taken"] :]
+
+
+def by_client(log, lines):
+    copies = (message_line(f"key-{n}", m["msg"], m["fields"]) for n, m in enumerate(map(json.loads, lines)))
+    for body in batches(copies):
+        log.post([body.decode()], "/v1/messages")
+
+
+def by_send(log, lines):
+    def store(records, **_):
+        path = f"/v1/messages?msg_field={MSG}&time_field={TIME_MEMBER}&key_field={KEY}&results=all"
+        for body in batches(records):
+            yield from log.http.simulate_post(path, body=body, content_type=NDJSON).json["results"]
+
+    sender = ParsingSender(SimpleNamespace(store=store), {}, UTC, may_repeat=True)
+    assert len(lines) == sum("id" in result for result in sender.send(map(str.encode, lines), lambda: True))
+
+
+@pytest.mark.parametrize("order", ["sorted", "without hashes"])
+@pytest.mark.parametrize("sender", [by_collector, by_client, by_send])
+def test_our_senders_keep_a_secret_across_two_parts_in_one_request(new_log, monkeypatch, sender, order):
+    monkeypatch.setattr(client_messages, "BATCH_BYTES", MESSAGE_BYTES)
+    plain_part = "word " * (MESSAGE_BYTES // 5)
+    texts = [WITH_NAME, WITH_NAME, *(plain_part * n + WITH_NAME + " " + plain_part * (4 - n) for n in (2, 3))]
+    lines, log = export_of(new_log(is_source=True), *texts), new_log()
+    assert 4 == sum('"msg": "hunter2x9' in line for line in lines)
+
+    sender(log, ORDERS[order](lines))
+
+    assert "".join(texts).count("word") == "".join(message["msg"] for message in log.messages()).count("word")
+    assert "hunter2x9" not in "".join(log.exported())
+
+
+@pytest.mark.parametrize("start", ["", "password=x9y8z7 "], ids=["same hash", "an added part"])
+def test_an_import_of_the_rest_of_an_entry_sees_the_stored_part(new_log, start):
+    text = start + "w" * (MESSAGE_BYTES - len(start) - 11) + " password: hunter2x9 done"
+    lines, log = export_of(new_log(is_source=True), text), new_log()
+
+    by_import(log, lines)
+
+    assert "hunter2x9" in lines[1]
+    assert "hunter2x9" not in "".join(log.exported())
+
+
+def test_a_stray_part_does_not_hold_up_the_collector(new_log):
+    lines, log = export_of(new_log(is_source=True), WITH_NAME, "short"), new_log()
+
+    by_collector(log, [lines[0], lines[2]])
+
+    assert 2 == len(log.messages())
+
+
 def test_an_import_masks_the_rest_of_a_key_whose_start_is_masked_already(new_log):
     start = FILLER + "\n".join([BEGIN, MASK, ""])
     lines, log = export_of(new_log(is_source=True), start + "\n".join([*KEY_LINES, END])), new_log()
@@ -192,6 +264,9 @@ def test_a_field_that_its_masks_make_too_long_moves_into_the_text(new_log):
     log.load(source.exported())
 
     assert {0: f"{EXPECTED[WITH_NAME]}\ndump: " + MASKED_ROWS[: MASKED_ROWS.index("\nrow-2200")]} == log.entries()
+    assert 0 == log.erase("dump=*done*")["erased"]
+    assert "warning" not in log.erase("dump=*row-2199*")
+    assert [] == log.messages()
 
 
 def test_loki_reads_back_an_imported_line_with_its_masks(new_log):
