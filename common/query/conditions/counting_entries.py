@@ -48,11 +48,10 @@ def counted(search: Search, groups: Collection[Subject] = (), filters: Iterable[
         filters: the further conditions of the query that are applied after the search.
     """
     staged = staged_of(search)
-    # A query such as `threefold.part=*` asks about the parts themselves.
-    if PART in groups or any(set(subjects(operand)) == {PART} for operand in required_conditions(staged.condition)):
+    if _is_about_parts(staged.condition, groups):
         return EVERYTHING
-    # An entry has the kind of its first part. A later one would look like an error of a new kind.
-    if any(group in (RECORD_KEY, RECORD_KIND) for group in groups):
+    # A later part would look like an error of a new kind. So its words count for the first one; see `words_for_kinds`.
+    if _is_by_kind(groups):
         return FIRST_OR_WHOLE
 
     later_filters = (*filters, *(condition for stage in staged.stages for condition in stage.conditions()))
@@ -63,6 +62,18 @@ def counted(search: Search, groups: Collection[Subject] = (), filters: Iterable[
     # If a part matches without any word, as a failed request does for `status>=500 OR deadlock`, then so has the first.
     matches_by_fields = _NOTHING if later_words else _without_text(staged.condition)
     return Or((FIRST_OR_WHOLE, And((Not(matches_by_fields), Or(words)))))
+
+
+def words_for_kinds(search: Search, groups: Collection[Subject]) -> Condition | None:
+    """Return a condition for the later parts whose words can make an entry match, in a count by kind.
+
+    An entry has the kind of its first part, so only that part can count. Return None if there are no such words.
+    """
+    staged = staged_of(search)
+    if not _is_by_kind(groups) or _is_about_parts(staged.condition, groups):
+        return None
+    words = _words_in(staged.conditions)
+    return And((Regex(PART, LATER_PART), Or(words))) if words else None
 
 
 def by_own_text(condition: Condition) -> Condition | None:
@@ -76,6 +87,15 @@ def each_entry_once(search: Search) -> Search:
     """Narrow a search to the messages that count, for a list of the examples behind a count."""
     narrowed = with_condition(search, counted(search))
     return narrowed if len(narrowed.tree) <= TREE_CHARACTERS else search
+
+
+def _is_about_parts(condition: Condition, groups: Collection[Subject]) -> bool:
+    """True if a query asks about the parts themselves, as `threefold.part=*` does."""
+    return PART in groups or any(set(subjects(operand)) == {PART} for operand in required_conditions(condition))
+
+
+def _is_by_kind(groups: Collection[Subject]) -> bool:
+    return any(group in (RECORD_KEY, RECORD_KIND) for group in groups)
 
 
 def _words_in(condition: Condition) -> tuple[Condition, ...]:

@@ -412,13 +412,20 @@ def _confirmation(
 # The preview
 
 
-def _find_matches(client: Client, query: search_params.Query, timing: Timing, must_end: Callable[[], bool]) -> _Matches:
+def _find_matches(
+    client: Client,
+    query: search_params.Query,
+    timing: Timing,
+    must_end: Callable[[], bool],
+    known: Sequence[whole_entries.MatchedEntry] = (),
+) -> _Matches:
     """Fetch a sample of the newest matches, and count all matches by topic. This has no time limit.
 
-    The query in the result ends at the newest match, so that later messages are not erased.
+    The query in the result ends at the newest match, so that later messages are not erased. The `known` long entries
+    count as matches without a test.
     """
     entries = whole_entries.MatchingEntries(client, query, SAMPLE, timing)
-    entries.find(functools.partial(_raise_if_cancelled, must_end))
+    entries.find(functools.partial(_raise_if_cancelled, must_end), known)
 
     sample: list[Message] = []
     request = replace(_without_parts(query).request(SAMPLE), newest_first=True)
@@ -547,7 +554,7 @@ def _preview(
         in_entries = [entry.subjects for entry in matches.entries]
         fields, examined = preview_matched_fields.count(client.scheduler, matches.query.search, messages, in_entries)
     text = body.query or body.q or ""
-    further_matches = functools.partial(_further_matches, body, services, len(matches), request)
+    further_matches = functools.partial(_further_matches, body, services, matches, request)
     unfinished = _why_unfinished(request)
     confirmation = _confirmation(body, client, matches.query, len(matches), is_incomplete=bool(unfinished))
     return ErasurePreview(
@@ -570,7 +577,7 @@ def _preview(
 
 
 def _further_matches(
-    body: ErasureRequest, services: QueryServices, matched: int, request: falcon.Request, wider_text: str
+    body: ErasureRequest, services: QueryServices, matched: _Matches, request: falcon.Request, wider_text: str
 ) -> FurtherMatches | UnsetType:
     """Count the messages beyond the `matched` ones that a wider form of the request's query would erase."""
     if wider_text in (body.query, body.q):
@@ -579,7 +586,10 @@ def _further_matches(
         wider = _parse_query(replace(body, query=wider_text, q=UNSET), services)
     except QueryError:  # It exceeds the limits of a query, which must not prevent the erasure that was asked for.
         return UNSET
-    further = len(_find_matches(services.client, wider, request.context.timing, request.context.must_end)) - matched
+    context = request.context
+    further = len(_find_matches(services.client, wider, context.timing, context.must_end, matched.entries)) - len(
+        matched
+    )
     return FurtherMatches(further, wider_text) if further > 0 else UNSET
 
 

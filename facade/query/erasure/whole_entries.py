@@ -82,11 +82,15 @@ class MatchingEntries:
         """Says that some entries may keep parts, or is ""."""
         return _warning(self.uncertain)
 
-    def find(self, raise_if_cancelled: Callable[[], None]) -> None:
+    def find(self, raise_if_cancelled: Callable[[], None], known: Sequence[MatchedEntry] = ()) -> None:
+        """Search the query's range. The `known` entries are taken for matches, without being read again."""
+
         def candidates_in(page: Page) -> Sequence[Message]:
             raise_if_cancelled()
-            return page.entries
+            return [part for part in page.entries if part.id not in self._decided]
 
+        self.entries += known
+        self._decided.update(part_id for entry in known for part_id in entry.part_ids)
         query = self._query
         request = Read(after=query.after, before=query.before, limit=PAGE_MESSAGES, search=_candidates(query.search))
         with DividedScan(self._client, request, Page, self._timing) as pages:

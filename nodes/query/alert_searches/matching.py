@@ -35,6 +35,7 @@ from common.topics import Topics
 from nodes.query import live_feed
 from nodes.query.alert_searches.match_counts import BatchTallier, MatchTallies
 from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions, later_parts
+from nodes.query.evaluation.entries_with_words import EntriesWithWords
 from nodes.query.evaluation.filters import FOLDED_SLICES, Evaluator
 from nodes.query.resources.scan_time_limits import BATCH_S, UNLIMITED_COST, ScanLimits
 from nodes.query.scan import restrict_to_topics
@@ -381,6 +382,10 @@ def _evaluate(
             counted = counting_entries.counted(search, watcher.watch.by) if has_parts else None
             try:
                 staged_batch, mask = matches_of(evaluator, search, limits.budget, counted)
+                entries = _entries_with_words(batch, watcher, limits) if has_parts else None
+                if entries:
+                    staged = apply_search_to_batch.staged(entries, search, limits)
+                    BatchTallier(entries).tally(additions[watcher], staged, staged.mask, watcher.watch)
             except OverrunError:
                 if limits.budget.is_cancelled:
                     raise
@@ -391,6 +396,13 @@ def _evaluate(
                 staged_batch, mask = batch, constant(len(batch), value=True)
             tallier.tally(additions[watcher], staged_batch, mask, watcher.watch)
     return additions
+
+
+def _entries_with_words(batch: Batch, watcher: _Watcher, limits: ScanLimits) -> Batch | None:
+    """Return the long entries that may match a watch by kind only because of a later part in a batch."""
+    search = watcher.watch.search
+    words = counting_entries.words_for_kinds(search, watcher.watch.by)
+    return EntriesWithWords(watcher.view, search, words, limits).of_batch(batch) if words else None
 
 
 @hook

@@ -153,7 +153,7 @@ class StagedBatch(Batch):
         return len(self.mask)
 
     def as_stored(self) -> Batch:
-        return self.stored
+        return self.stored.as_stored()
 
     def ids(self) -> pa.Array:
         return self.stored.ids()

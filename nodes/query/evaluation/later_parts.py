@@ -32,22 +32,28 @@ _OF_ALL_SIZES = ("sum", "rate", "count", "max")
 
 def counted_by(request: ScanRequest | Tabulate) -> Condition:
     """Return the condition that the matches of a request must also meet to count."""
-    search = request.search
+    filters = []
+    if isinstance(request, Sample):
+        filters = [staged_of(request.selection).conditions]
+    elif isinstance(request, Tabulate):
+        stages = on_messages(decoded_plan(request.plan).stages)
+        filters = [stage.condition for stage in stages if isinstance(stage, Where)]
+    return counting_entries.counted(request.search, groups_of(request), filters)
+
+
+def groups_of(request: ScanRequest | Tabulate) -> Sequence[Subject]:
+    """Return what a request groups its matches by."""
     match request:
         case Count():
-            return counting_entries.counted(search, (*request.by, *request.group))
+            return (*request.by, *request.group)
         case Survey():
-            return counting_entries.counted(search, [request.name])
-        case Classify():
-            return counting_entries.counted(search, [RECORD_KEY] if request.kinds else [])
-        case Sample():
-            return counting_entries.counted(search, filters=[staged_of(request.selection).conditions])
+            return [request.name]
+        case Classify(kinds=True):
+            return [RECORD_KEY]
         case Tabulate():
-            stages = list(on_messages(decoded_plan(request.plan).stages))
-            groups = [dimension.value.source for stage in stages if isinstance(stage, Stats) for dimension in stage.by]
-            filters = [stage.condition for stage in stages if isinstance(stage, Where)]
-            return counting_entries.counted(search, groups, filters)
-    return counting_entries.counted(search)
+            stages = on_messages(decoded_plan(request.plan).stages)
+            return [dimension.value.source for stage in stages if isinstance(stage, Stats) for dimension in stage.by]
+    return ()
 
 
 def counting(batch: Batch, matches: pa.Array, counted: Condition, budget: TimeBudget) -> pa.Array:

@@ -14,7 +14,6 @@ import pyarrow.compute as pc
 from common.query.arrow import strings
 from common.query.error_tracking.root_cause_exception import ERROR_FIELDS
 from common.query.values import masking_for_patterns
-from nodes.query.evaluation.batch_after_stages import StagedBatch
 from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch
 from nodes.storage.search_index_exports import normalise
@@ -32,7 +31,7 @@ def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
     """
     if mask is not None and not mask.false_count:
         mask = None
-    stored = batch.stored if isinstance(batch, StagedBatch) else batch  # Stages do not change the form of a message.
+    stored = batch.as_stored()  # Stages do not change the form of a message.
     text_forms = of_stored_texts(stored, mask)
 
     # The form of a message also includes that of its error, which is in the first of the ERROR_FIELDS that it has.

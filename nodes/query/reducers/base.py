@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 import pyarrow as pa
 
 from common.protocol.requests_and_replies import BaseScanReply
+from common.query.conditions import counting_entries
 from common.query.conditions.condition_tree import Condition
 from common.query.protocol.search import stages_of
 from common.query.protocol.summary_requests import ScanRequest
@@ -69,6 +70,11 @@ class Reducer(ABC, Generic[RequestT]):
     def counted(self) -> Condition:
         """The condition that a match must also meet to count, so that a long entry counts once."""
         return later_parts.counted_by(self.request)
+
+    @cached_property
+    def words_for_kinds(self) -> Condition | None:
+        """If it counts by kind, selects the later parts that can make their entries match."""
+        return counting_entries.words_for_kinds(self.request.search, later_parts.groups_of(self.request))
 
     @abstractmethod
     def add(self, batches: Iterable[Batch]) -> str | None:

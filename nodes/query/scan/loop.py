@@ -30,6 +30,7 @@ from common.query.protocol.search import search_cost, stages_of
 from common.query.protocol.summary_requests import ScanRequest
 from nodes.query import reducers
 from nodes.query.evaluation import apply_search_to_batch, later_parts
+from nodes.query.evaluation.entries_with_words import EntriesWithWords
 from nodes.query.reducers.base import ParallelReducer, PortionOverflowError, Reducer
 from nodes.query.resources import threads
 from nodes.query.resources.scan_time_limits import ScanLimits
@@ -326,7 +327,7 @@ class Scan:
         begins_small = reducer.limits.is_contended() and reducer.is_heavy()
 
         worst_case_search_cost, usual_search_cost = self._admit_search()
-        return snapshot.portions(
+        portions = snapshot.portions(
             after,
             before,
             newest_first=request.newest_first,
@@ -337,6 +338,10 @@ class Scan:
             reads_all=reducer.reads_all and not begins_small,
             shortcuts=index_tests,
         )
+        if not (words := reducer.words_for_kinds):
+            return portions
+        entries = EntriesWithWords(snapshot, request.search, words, reducer.limits)
+        return (portion._replace(batches=entries.added_to(portion.batches)) for portion in portions)
 
     def _admit_search(self) -> tuple[int, int]:
         """Put the search under the limits that its cost requires, and return its worst-case cost and its usual cost.

@@ -2,15 +2,20 @@
 
 import itertools
 import random
+import time
 from asyncio import sleep
 
 import pytest
 
 from common import ids
-from common.formats.entry_parts import PART
+from common.client.discovery import LOGGING
+from common.formats.entry_parts import ENTRY, PART
 from common.protocol.log_message import Message, canonical
+from common.query.grouping.group_by_dimensions import RECORD_KIND, values_of
 from common.query.grouping.time_buckets import ALL_MS
-from common.query.protocol.summary_requests import Count
+from common.query.protocol.search import encoded_search
+from common.query.protocol.summary_requests import Count, Counted
+from common.query.syntax.parser import parse
 from nodes.query.query_engine import Scanner
 from nodes.storage.value_types import SegmentLimits
 from tests.support.alert_world import AlertWorld
@@ -64,6 +69,7 @@ RULES = {
     "computed": ("amount>0 | stats sum(amount) as total by service | where total>200", {"window": "10s"}),
     "absence": ("amount>0", {"absent": "15s", "by": ["service"]}),
     "new kinds": ("level>=error", {"new": "1d"}),
+    "new kinds with a word": ("level>=error deadlock", {"new": "1d"}),
 }
 
 
@@ -113,6 +119,8 @@ def questions(seed):
             yield "/v1/table", {"q": f"{condition} {table}"}
     yield "/v1/table", {"q": "| stats count() if (deadlock), sum(amount) if (status>=500 OR deadlock), count() by zone"}
     yield "/v1/table", {"q": "level>=error | stats count(), max(@time) by @service"}
+    for condition in ("deadlock", "paid", "paid deadlock", "status>=500 OR deadlock"):
+        yield "/v1/table", {"q": f"{condition} | stats count(), sum(amount) by @record(kind), service"}
     for query in LOGQL:
         yield "/loki/api/v1/query_range", {"query": query}
 
@@ -159,6 +167,38 @@ def test_padding_records_into_parts_changes_no_firing():
 
     assert results[0] == results[1]
     assert {"any-match", "word", "above", "above-with-a-word", "computed"} <= {rule for rule, *_ in results[0]}
+
+
+@pytest.mark.parametrize("distance", [1, 500], ids=["one request", "two requests"])
+def test_a_word_in_a_later_part_finds_the_error_and_fires_a_rule_for_new_kinds(system, http, distance):
+    parts = [("1/3", "cannot save the order"), ("2/3", "and so on"), ("3/3", "found a deadlock")]
+    fields = [{PART: part, ENTRY: "a1", "level": "error"} for part, _ in parts]
+    now_ns = time.time_ns()
+    messages = [Message(ids.id_at(now_ns, n * distance), parts[n][1], canonical(fields[n])) for n in range(3)]
+    system.store(messages)
+
+    (row,) = http.simulate_get("/v1/errors", params={"q": "deadlock"}).json["errors"]
+    assert ("cannot save the order", 1) == (row["pattern"], row["messages"])
+
+    # The first part is outside this range, as it may be outside a node's batch.
+    request = Count(
+        step_ms=ALL_MS, after=messages[1].id, search=encoded_search(parse("deadlock")), group=(RECORD_KIND,)
+    )
+    (summary,) = system.client.ask(LOGGING, request, Counted).summaries
+    assert [(["cannot save the order"], 1)] == [(list(values_of(key)), count) for key, count in summary.values]
+
+    @in_virtual_time
+    async def notifications():
+        async with AlertWorld(hosts=("c",)) as world:
+            world.define("new", "level>=error deadlock", new="1d")
+            for (_, text), some in zip(parts, fields, strict=True):
+                await sleep(3)
+                world.post(text, **some)
+            await sleep(60)
+            return [content.notification for content in world.receivers.received["ops"]]
+
+    (notification,) = notifications()
+    assert "cannot save the order" in str(notification)
 
 
 def test_an_order_with_a_long_trace_is_summed_once(http):

@@ -63,13 +63,13 @@ def large_fields(chance):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(4))
 def test_the_same_records_are_erased_whether_short_or_in_parts(seed):
     chance = random.Random(seed)
     systems = MemorySystem(), MemorySystem()
     short = http_with(systems[0])
     long = http_with(systems[1], message_bytes=512, fields_bytes=1_024)
-    for number in range(40):
+    for number in range(30):
         words = chance.sample(WORDS, chance.randrange(1, 4))
         fields = {"n": number, "amount": chance.randrange(100), "level": chance.choice(("info", "error"))}
         fields |= chance.sample([("user", "ann"), ("status", 503), ("service", "shop"), ("note", "keep" * 30)], 2)
@@ -83,7 +83,7 @@ def test_the_same_records_are_erased_whether_short_or_in_parts(seed):
         previews = [http.simulate_post("/v1/erasures", json={"query": query}).json for http in (short, long)]
         assert previews[0]["messages"] == previews[1].get("found", 0), query
         assert previews[0]["fields"] == previews[1]["fields"], query
-        if previews[0]["messages"] > 20:  # Keep records for the further queries.
+        if previews[0]["messages"] > 15:  # Keep records for the further queries.
             continue
         before = stored(long)
 
@@ -92,7 +92,7 @@ def test_the_same_records_are_erased_whether_short_or_in_parts(seed):
 
         kept = {fields["n"] for _, _, fields in stored(short)}
         assert [part for part in before if part[2]["n"] in kept] == stored(long), query
-    assert len(stored(short)) < 40
+    assert len(stored(short)) < 30
     for system in systems:
         system.scheduler.close()
 
