@@ -66,14 +66,16 @@ class EntriesWithWords:
         return _EntryBatch(uncounted) if uncounted else None
 
     def _find_first(self, later: Message) -> Message | None:
-        """Search the log backwards for a first part that is in another batch."""
-        after = ids.previous(ids.first_id(max(ids.time_ms(later.id) - FIRST_PART_MS, 0)))
-        for portion in self._snapshot.portions(after, later.id, newest_first=True, reads_texts=False):
-            found = [
-                first for batch in portion.batches if batch.has_parts() and (first := _FirstParts(batch).of(later))
-            ]
-            if found:
-                return max(found, key=lambda first: first.id)
+        """Search the log for a first part that is in another batch."""
+        time_ms = ids.time_ms(later.id)
+        ranges = [(ids.previous(ids.first_id(max(time_ms - FIRST_PART_MS, 0))), later.id)]
+        if ENTRY in fields_of(later.fields):
+            ranges.append((later.id, ids.last_id(time_ms)))
+        for after, before in ranges:
+            for portion in self._snapshot.portions(after, before, newest_first=True, reads_texts=False):
+                firsts = [_FirstParts(batch).of(later) for batch in portion.batches if batch.has_parts()]
+                if any(firsts):
+                    return max(filter(None, firsts), key=lambda first: first.id)
         return None
 
 
@@ -96,11 +98,13 @@ class _FirstParts:
 
     def of(self, later: Message) -> Message | None:
         """Return the nearest first part before a later one that has its hash. Without a hash, that is a guess."""
-        firsts = self._by_hash.get(str(fields_of(later.fields).get(ENTRY, "")), [])
-        index = bisect.bisect(firsts, (later.id, 0)) - 1
-        if index < 0:
+        entry_hash = str(fields_of(later.fields).get(ENTRY, ""))
+        firsts = self._by_hash.get(entry_hash, [])
+        earlier = bisect.bisect(firsts, (later.id, 0))
+        # A second request may have given the later part a lower id of the same time.
+        if not (earlier or (entry_hash and firsts)):
             return None
-        _, row = firsts[index]
+        _, row = firsts[max(earlier - 1, 0)]
         if row not in self._read:
             (self._read[row],) = self._batch.messages([row])
         return self._read[row] if self._read[row].topic == later.topic else None

@@ -152,8 +152,8 @@ def test_padding_records_into_parts_changes_no_firing():
             for name, (query, options) in RULES.items():
                 world.define(name.replace(" ", "-"), query, **options)
             await sleep(11)
-            for message in messages:
-                world.post(message["msg"], **message["fields"])
+            for number, message in enumerate(messages):  # Their ids must ascend.
+                world.post(message["msg"], time_ms=world.clock_ms("c") - 500 + number, **message["fields"])
             await sleep(25)
             sent = (content.notification for content in world.receivers.received["ops"])
             return sorted((n.rule, n.group, str(n.occasion), n.count, len(n.ids)) for n in sent)
@@ -169,20 +169,21 @@ def test_padding_records_into_parts_changes_no_firing():
     assert {"any-match", "word", "above", "above-with-a-word", "computed"} <= {rule for rule, *_ in results[0]}
 
 
-@pytest.mark.parametrize("distance", [1, 500], ids=["one request", "two requests"])
+@pytest.mark.parametrize("distance", [1, 500, -500], ids=["one request", "several", "falling ids"])
 def test_a_word_in_a_later_part_finds_the_error_and_fires_a_rule_for_new_kinds(system, http, distance):
     parts = [("1/3", "cannot save the order"), ("2/3", "and so on"), ("3/3", "found a deadlock")]
     fields = [{PART: part, ENTRY: "a1", "level": "error"} for part, _ in parts]
     now_ns = time.time_ns()
-    messages = [Message(ids.id_at(now_ns, n * distance), parts[n][1], canonical(fields[n])) for n in range(3)]
+    messages = [Message(ids.id_at(now_ns, 1_000 + n * distance), parts[n][1], canonical(fields[n])) for n in range(3)]
     system.store(messages)
 
     (row,) = http.simulate_get("/v1/errors", params={"q": "deadlock"}).json["errors"]
     assert ("cannot save the order", 1) == (row["pattern"], row["messages"])
 
     # The first part is outside this range, as it may be outside a node's batch.
+    after, before = ids.around(messages[2].id)
     request = Count(
-        step_ms=ALL_MS, after=messages[1].id, search=encoded_search(parse("deadlock")), group=(RECORD_KIND,)
+        step_ms=ALL_MS, after=after, before=before, search=encoded_search(parse("deadlock")), group=(RECORD_KIND,)
     )
     (summary,) = system.client.ask(LOGGING, request, Counted).summaries
     assert [(["cannot save the order"], 1)] == [(list(values_of(key)), count) for key, count in summary.values]
