@@ -18,11 +18,12 @@ from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocol_steps import ProtocolSteps
 from facade.ingest.protocols.body_formats import FormatOptions
-from facade.query import long_entries
 
 HELD_BYTES = 64_000_000  # Parts wait for the rest of their entries until they take so much memory.
-ADDED_PARTS = 32  # Masks add fewer parts than this to the end of a run, unless it has megabytes of secrets.
+ADDED_PARTS = 16  # Masks add fewer parts than this to the end of a run, unless it is full of secrets.
 PART_BYTES = 1_000  # the memory of a waiting part besides its content
+
+PartFinder = Callable[[Client, Message, Timing], list[Message]]  # searches the log for the other parts of an entry
 
 
 class ImportMasker:
@@ -47,13 +48,13 @@ class ImportMasker:
         }
         self.incomplete = 0
 
-    def to_store(self, client: Client, messages: Iterable[Message]) -> Iterator[Message]:
+    def to_store(self, client: Client, messages: Iterable[Message], parts_of: PartFinder) -> Iterator[Message]:
         """Yield what to store for the messages. It may be more, if their masks no longer fit. Raises ServiceError."""
         for entry in _entries(messages):
             topic = entry[0].topic
             parts = entry
             if topic in self._masked_topics and is_part(entry[0]) and not are_all_parts(entry):
-                parts = self._with_stored_neighbours(client, entry)
+                parts = self._with_stored_neighbours(client, entry, parts_of)
             neighbour_ids = {part.id for part in parts} - {part.id for part in entry}
             masked = partial(self._masked, parts, neighbour_ids)
             results = masked(())
@@ -63,7 +64,7 @@ class ImportMasker:
     def _masked(self, parts: list[Message], neighbour_ids: set[str], stored_ids: Collection[str]) -> list[Message]:
         return self._pipelines[parts[0].topic].imported(parts, self._steps, without=neighbour_ids.union(stored_ids))
 
-    def _with_stored_neighbours(self, client: Client, entry: list[Message]) -> list[Message]:
+    def _with_stored_neighbours(self, client: Client, entry: list[Message], parts_of: PartFinder) -> list[Message]:
         """Fill the gaps of an entry with the adjacent parts that an earlier import has stored, for the masks to see."""
         client = client.within((entry[0].topic,))
         numbers = {number_of(fields_of(part.fields)) for part in entry}
@@ -74,10 +75,10 @@ class ImportMasker:
             number = number_of(fields)
             before = after = []
             if number > 1 and number - 1 not in numbers:
-                before = _stored_neighbour(client, part, -1)
+                before = _stored_neighbour(client, part, -1, parts_of)
                 has_gap |= not before
             if str(number) != total_of(fields) and number + 1 not in numbers:
-                after = _stored_neighbour(client, part, 1)
+                after = _stored_neighbour(client, part, 1, parts_of)
                 has_gap |= not after
             parts += [*before, part, *after]
         self.incomplete += has_gap
@@ -129,7 +130,7 @@ def fields_to_store(fields: Mapping[str, object]) -> str:
     return canonical(fields)
 
 
-def _stored_neighbour(client: Client, part: Message, step: int) -> list[Message]:
+def _stored_neighbour(client: Client, part: Message, step: int, parts_of: PartFinder) -> list[Message]:
     """Return the stored part that precedes (-1) or follows (1) a part, with any that its masks have added, or []."""
     number = number_of(fields_of(part.fields)) + step
 
@@ -139,7 +140,7 @@ def _stored_neighbour(client: Client, part: Message, step: int) -> list[Message]
     stored = sorted(filter(is_part, client.find_all(series)), key=lambda other: other.id)
     if stored and number_of(fields_of(stored[0].fields)) == number:
         return stored
-    others = long_entries.parts_of(client, part, Timing())
+    others = parts_of(client, part, Timing())
     return [other for other in others if number_of(fields_of(other.fields)) == number]
 
 

@@ -21,14 +21,14 @@ from facade.query import long_entries
 _LABEL = re.compile(rf"^([^\s:]{{1,255}}){AFTER_NAME}", re.MULTILINE)  # how a moved field usually begins
 
 
-class Reading(NamedTuple):
+class OriginalRecord(NamedTuple):
     """What a record may have been."""
 
     text: str
     fields: Mapping[str, FieldValue]
 
 
-def readings(parts: Sequence[Message], tested_names: Collection[str]) -> list[Reading]:
+def readings(parts: Sequence[Message], tested_names: Collection[str]) -> list[OriginalRecord]:
     """Return the record that some parts were made of, or two readings of it that differ in the tested fields."""
     texts = with_line_ends([part.msg for part in parts])
     if noted := _by_note(parts, texts):
@@ -38,7 +38,7 @@ def readings(parts: Sequence[Message], tested_names: Collection[str]) -> list[Re
     text = "".join(texts)
     missing = set(tested_names) - fields.keys()
     if not missing:
-        return [Reading(text, fields)]
+        return [OriginalRecord(text, fields)]
     narrow, wide = _guessed(_moved_text(parts, texts), missing)
 
     # If the text was parsed, its small members are fields. If it has no small ones, that cannot be seen.
@@ -47,10 +47,10 @@ def readings(parts: Sequence[Message], tested_names: Collection[str]) -> list[Re
     wide |= left_out
     if not members.keys().isdisjoint(fields):
         narrow |= left_out
-    return [Reading(text, {**fields, **guess}) for guess in ([narrow] if narrow == wide else [narrow, wide])]
+    return [OriginalRecord(text, {**fields, **guess}) for guess in ([narrow] if narrow == wide else [narrow, wide])]
 
 
-def _by_note(parts: Sequence[Message], texts: Sequence[str]) -> Reading | None:
+def _by_note(parts: Sequence[Message], texts: Sequence[str]) -> OriginalRecord | None:
     """Restore a record by its note. Return None if it has none that fits. `texts` add up to the entry."""
     notes = [fields_of(part.fields).get(MOVED) for part in parts]
     last = max((index for index, note in enumerate(notes) if note), default=None)
@@ -69,7 +69,7 @@ def _by_note(parts: Sequence[Message], texts: Sequence[str]) -> Reading | None:
         text = text.removesuffix("\n")
     parsed = dict(moved_fields.fields_in(text)) if moved.is_parsed else {}
     rest = "".join(texts[last + 1 :])  # from further requests of the collector
-    return Reading(text + rest, {**parsed, **fields_of(parts[0].fields), **moved.values})
+    return OriginalRecord(text + rest, {**parsed, **fields_of(parts[0].fields), **moved.values})
 
 
 def _moved_text(parts: Sequence[Message], texts: Sequence[str]) -> str:

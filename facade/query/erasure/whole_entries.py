@@ -165,7 +165,7 @@ class MatchingEntries:
 class _JoinedEntry(DecodedMessage):
     """An entry as it was before it was split. Its level, kind and pattern are those of the first, as in every view."""
 
-    def __init__(self, parts: Sequence[Message], reading: original_records.Reading) -> None:
+    def __init__(self, parts: Sequence[Message], reading: original_records.OriginalRecord) -> None:
         first = parts[0]  # If the real first part is missing, a later one stands in.
         super().__init__(reading.text, canonical(reading.fields), first.topic, first.id)
         self._first = DecodedMessage(first.msg, first.fields, first.topic, first.id)

@@ -51,6 +51,7 @@ from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client
 from facade.greenlet_scheduler import Scheduler
 from facade.ingest.local import ImportMasker, fields_to_store
+from facade.query import long_entries
 from facade.status.status_collection import StatusCollector
 from scripts.client.durations import typed_ms
 from scripts.command_line.commands.http_client_setup import incomplete_answers
@@ -365,7 +366,7 @@ def import_lines(
     lowest_id_by_topic = {"": "", **(declared or {})}
     messages = _parse_messages(lines, topic, lowest_id_by_topic)
     if masker:
-        messages = masker.to_store(client, messages)
+        messages = masker.to_store(client, messages, long_entries.parts_of)
     batches = batched(messages, content_bytes, max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES)
     count = 0
     refused: list[str] = []  # why messages were not stored, such as those that retention would remove at once

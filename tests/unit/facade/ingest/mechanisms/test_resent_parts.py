@@ -164,11 +164,6 @@ def test_parts_that_arrive_apart_lose_no_text_and_show_no_key(new_log, door):
     assert messages == log.messages()
 
 
-def by_import(log, lines):
-    for line in lines:
-        log.load([line])
-
-
 def by_collector(log, lines):
     data = "".join(lines).encode()
     while data:
@@ -215,7 +210,8 @@ def test_an_import_of_the_rest_of_an_entry_sees_the_stored_part(new_log, start):
     text = start + "w" * (MESSAGE_BYTES - len(start) - 11) + " password: hunter2x9 done"
     lines, log = export_of(new_log(is_source=True), text), new_log()
 
-    by_import(log, lines)
+    for line in lines:
+        log.load([line])
 
     assert "hunter2x9" in lines[1]
     assert "hunter2x9" not in "".join(log.exported())
