@@ -28,7 +28,8 @@ FOREIGN_TRACES = 5  # If two senders each have this many trace ids and share non
 
 # Flask and Django log a crash below a heading that names the path of its request.
 _HEADING_FIELD = "threefold.heading"
-HEADING = Extract(Builtin.TEXT, r"^[^\n]*(?:Exception on|Internal Server Error:) (?P<path>/\S*)", (_HEADING_FIELD,))
+BEFORE_PATH = r"^[^\n]*(?:Exception on|Internal Server Error:) "
+HEADING = Extract(Builtin.TEXT, rf"{BEFORE_PATH}(?P<path>/\S*)", (_HEADING_FIELD,))
 # What a table must group by, after the stage HEADING, for the arguments of `FailureReport.of`.
 # Each list is longer than the one before, and may give many more rows.
 PLACES = CALLER, "@host", ROUTE
@@ -55,11 +56,16 @@ class Clues(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class FailureReport:
-    """A row of one error's messages that have the same clues, and the same trace id if they have one."""
+    """A row of one error's messages that have the same clues, and the same trace id if they have one.
+
+    `clues` are adjusted for comparisons. `own_host` and `heading`, the shape of the path in it, stay as they were read.
+    """
 
     lines: Occurrences
     clues: Clues
     trace: str = ""
+    own_host: str = ""
+    heading: str = ""
 
     @classmethod
     def of(  # noqa: PLR0917 (they are the columns of a table)
@@ -81,7 +87,7 @@ class FailureReport:
             host=host or "",
             has_trace=bool(trace),
         )
-        return cls(lines, clues, trace or "")
+        return cls(lines, clues, trace or "", host or "", heading or "")
 
     @classmethod
     def of_message(cls, lines: Occurrences, message: Message) -> "FailureReport":
@@ -97,6 +103,12 @@ class FailureReport:
             url=shape_of(str(fields.get(sentry_fields.REQUEST_URL, ""))),
             trace=derived_record_values.value_of(TRACE, fields),
         )
+
+    def with_lines(self, lines: Occurrences) -> "FailureReport":
+        return FailureReport(lines, self.clues, self.trace, self.own_host, self.heading)
+
+    def add_partner_value(self, name: str, value: str) -> None:
+        self.lines = self.lines._replace(partner_values=(*self.lines.partner_values, (name, value)))
 
     @property
     def first_ms(self) -> int:
@@ -172,7 +184,7 @@ def add_routes_of_paths(reports: Collection[FailureReport]) -> None:
             routes = set[str]().union(*(routes_by_path.get(path, ()) for path in report.clues.paths))
             # A route that is only a name, such as that of a controller, may depend on the method too.
             if len(routes) == 1 and (route := routes.pop()).startswith("/"):
-                report.lines = report.lines._replace(partner_values=(("route", route),))
+                report.add_partner_value("route", route)
 
 
 @functools.lru_cache(maxsize=1_024)

@@ -31,9 +31,9 @@ def count_once(reports: Sequence[FailureReport], is_preferred: Callable[[Occurre
     A failure counts at its best message for which `is_preferred` is true, or else at its best message.
     """
     failures = {report: report.lines.messages for report in reports}
-    # An access line could take over a failure that its logged line has taken over already.
-    candidates = (report for report in reports if report.lines.sender is not Sender.ACCESS_LINE)
-    preferred = {report for report in candidates if is_preferred(report.lines)}
+    preferred = {report for report in reports if is_preferred(report.lines)}
+    # An access line could take over a failure that its logged line has taken over already, so it is the last resort.
+    preferred = {report for report in preferred if report.lines.sender is not Sender.ACCESS_LINE} or preferred
     for burst in _bursts(reports):
         for copy, original, count in burst.pairs:
             moved = min(count, failures[original]) if copy in preferred and original not in preferred else 0
@@ -53,6 +53,18 @@ def share_limit_values(reports: Sequence[FailureReport], is_covered: Callable[[O
     for burst in bursts:
         partners = {copy: original for copy, original, _ in burst.pairs}
         _take_values(partners, burst.links, burst.spare_copies, (burst.copies, burst.originals), is_covered)
+
+
+def hosts_that_may_pair(reports: Sequence[FailureReport]) -> set[tuple[str, str]]:
+    """Return each SDK's name of a host with each collector's name under which some of its failures may be logged."""
+    if not {"sdk", "collector"} <= {report.clues.host_named_by for report in reports}:
+        return set()
+    links = (link for burst in _bursts(reports) for link in burst.links)
+    return {
+        (original.host, copy.host)
+        for copy, original in links
+        if (original.host_named_by, copy.host_named_by) == ("sdk", "collector")
+    }
 
 
 _Classes = dict[Clues, list[FailureReport]]  # the rows that have the same clues

@@ -71,6 +71,7 @@ class Occurrences(NamedTuple):
     limit_values: LimitValues = ()  # only those that a table was asked for; see `limited_lines.py`
     partner_values: LimitValues = ()  # those that other messages about the same failures have
     failures: int | None = None  # how many failures count in this row, if a limited mark has divided its error
+    partner_term: str = ""  # selects these lines if a mark covers them by their `partner_values`, and no open ones
 
     @property
     def all_limit_values(self) -> LimitValues:
@@ -181,7 +182,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
         limit_values = limit_values_in(dict(zip(names, cells, strict=True)), limits) if limits else ()
         place = scope_of(topic, service), environment, release, key
         counts = int(messages), int(last_ms), int(first_ms)
-        yield Occurrences._make((*place, *counts, level, last_id, sender, None, "", quote, limit_values, (), None))
+        yield Occurrences._make((*place, *counts, level, last_id, sender, None, "", quote, limit_values, (), None, ""))
 
 
 class MarkVerdicts:
@@ -255,12 +256,16 @@ class LimitedMarks:
         used = {mark.only.by for mark in limited if mark.only}
         self.names = [name for name in DIMENSION_OF if name in used]
         index = MarkIndex(limited)
-        self._is_marked = functools.cache(lambda scope, key: bool(index.on_kind(scope, classify_record.spelled(key))))
+        self._marks_on = functools.cache(lambda scope, key: list(index.on_kind(scope, classify_record.spelled(key))))
         self._verdicts = MarkVerdicts(limited)
 
     def concern(self, lines: Occurrences) -> bool:
         """True if one of the marks is on the kind of these lines, so that their `limit_values` are needed."""
-        return bool(self.names and self._is_marked(lines.scope, lines.key))
+        return bool(self.names and self._marks_on(lines.scope, lines.key))
+
+    def names_for(self, lines: Occurrences) -> set[str]:
+        """Return those of `names` that the marks on the kind of these lines use."""
+        return {mark.only.by for mark in self._marks_on(lines.scope, lines.key) if mark.only}
 
     def cover(self, lines: Occurrences) -> bool:
         """True if one of the marks applies to these lines."""

@@ -11,13 +11,16 @@ out a line would free its event for another line.
 import itertools
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from common import ids
 from common.error_tracking import failure_clues
 from common.error_tracking.failure_clues import FailureReport
 from common.error_tracking.logged_copies import (
     COUNT_PLAN,
+    NAMED_KINDS,
     WINDOW_MS,
     Reads,
     condition_for,
@@ -35,14 +38,17 @@ from common.error_tracking.marks.error_states import (
     occurrences_plan,
 )
 from common.error_tracking.marks.mark_storage import MarkScope
-from common.error_tracking.marks.search_conditions import narrowed_search
+from common.error_tracking.marks.search_conditions import in_services, narrowed_search
+from common.error_tracking.marks.terms_for_partners import terms_for_partners
 from common.error_tracking.messages_of_one_failure import count_once, share_limit_values
+from common.error_tracking.two_names_of_a_host import join_host_names
 from common.protocol.search import NO_SEARCH
+from common.query.conditions.condition_tree import EVERYTHING, Not
 from common.query.error_tracking import sentry_fields
 from common.query.grouping.group_by_dimensions import TRACE
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.pipelines.expressions import Dimension, Value
-from common.query.protocol.search import encoded_search
+from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.syntax.parser import parse
 
@@ -71,15 +77,18 @@ def divided_by_limits(
     if not concerned:
         return followed
 
-    # Indexes tell quickly which of these errors have several senders.
+    # The table tells which of these errors have several senders, except for the messages that it has left out.
     first_ms, last_ms = min(lines.first_ms for lines in concerned), max(lines.last_ms for lines in concerned)
-    after, before = id_bounds(first_ms - WINDOW_MS, last_ms + WINDOW_MS)
-    surroundings = replace(request, after=after, before=before, search=NO_SEARCH)
     plan = occurrences_plan(by_sender=True)
-    answer = yield replace(_narrowed(surroundings, concerned), plan=encoded_plan(plan))
-    nearby = list(occurrences_from_rows(plan, answer.rows()))
+    left_out: list[Occurrences] = []
+    surroundings = []
+    for part in _surroundings(request, first_ms - WINDOW_MS, last_ms + WINDOW_MS):
+        answer = yield replace(_narrowed(part.request, concerned), plan=encoded_plan(plan))
+        if rows := list(occurrences_from_rows(plan, answer.rows())):
+            left_out += rows
+            surroundings.append(part)
     senders = defaultdict[_Error, set[Sender]](set)
-    for lines in itertools.chain(concerned, nearby):
+    for lines in itertools.chain(concerned, left_out):
         senders[lines.scope, lines.key].add(lines.sender)
     to_pair = [lines for lines in concerned if len(senders[lines.scope, lines.key]) > 1]
     paired_kinds = _own_kinds(to_pair)
@@ -94,7 +103,7 @@ def divided_by_limits(
 
     if to_pair:
         divided += yield from _read_and_pair(
-            to_pair, followed, nearby, marks, request=request, surroundings=surroundings, step_ms=step_ms
+            to_pair, followed, left_out, marks, request=request, surroundings=surroundings, step_ms=step_ms
         )
 
     # During an upgrade, the node that has answered now may give a line another kind. Such lines stay undivided.
@@ -102,43 +111,80 @@ def divided_by_limits(
     return [lines for lines in followed if _origin(lines) not in origins] + divided
 
 
+class _Surroundings(NamedTuple):
+    """A request for messages that a table has left out. If it `has_matches`, it also finds those of the table."""
+
+    request: Tabulate
+    has_matches: bool = False
+
+
+def _surroundings(request: Tabulate, first_ms: int, last_ms: int) -> Iterator[_Surroundings]:
+    """Yield requests for what lies between two times, but outside the range or the search of `request`."""
+    after, before = id_bounds(first_ms, last_ms)
+    everything = replace(request, after=after, before=before, search=NO_SEARCH)
+    staged = staged_of(request.search)
+    if staged.stages:  # What stages drop cannot be written as a condition.
+        yield _Surroundings(everything, has_matches=True)
+        return
+    # All bounds are exclusive, so each margin reaches one id into the bound of the range.
+    if after < request.after:
+        yield _Surroundings(replace(everything, before=ids.following(request.after)))
+        after = request.after
+    if request.before and (not before or request.before < before):
+        yield _Surroundings(replace(everything, after=ids.previous(request.before)))
+        before = request.before
+    if staged.condition != EVERYTHING:
+        yield _Surroundings(replace(request, after=after, before=before, search=encoded_search(Not(staged.condition))))
+
+
 def _read_and_pair(
     rows: Sequence[Occurrences],
     followed: Sequence[Occurrences],
-    nearby: Sequence[Occurrences],
+    left_out: Sequence[Occurrences],
     marks: LimitedMarks,
     *,
     request: Tabulate,
-    surroundings: Tabulate,
+    surroundings: Sequence[_Surroundings],
     step_ms: int,
 ) -> Reads[list[Occurrences]]:
-    """Read some `rows` of `followed` again by their clues, and pair them. `nearby` counts the `surroundings`."""
-    # A search for some kinds may find others of their service too.
+    """Read some `rows` of `followed` again by their clues, and pair them. `left_out` counts the `surroundings`."""
+    kinds = _own_kinds(rows)
     services = {lines.scope.service for lines in rows}
-    size = sum(lines.messages for lines in nearby if lines.scope.service in services)
+    of_services = [lines for lines in followed if lines.scope.service in services]
+    size = sum(lines.messages for lines in of_services if (lines.scope, lines.own_key) in kinds)
+    # A condition on the kind makes a node classify each line twice, which pays only if it leaves out most of them.
+    service_size = sum(lines.messages for lines in of_services)
+    if service_size <= 2 * size or len(kinds) > NAMED_KINDS:
+        size = service_size
+        request = replace(request, search=narrowed_search(request.search, in_services(services)))
+    else:
+        request = _narrowed(request, rows)
+    size += sum(lines.messages for lines in left_out if lines.scope.service in services)
+
+    first_ms, last_ms = min(lines.first_ms for lines in rows), max(lines.last_ms for lines in rows)
     sources: Sequence[str]
     if size <= MOST_MESSAGES_BY_TRACE:
         # Nearly every event has a trace id of its own, and so would take a row. That is useless unless copies have ids.
-        answer = yield _narrowed(replace(surroundings, search=_COPIES_WITH_TRACES, plan=COUNT_PLAN), rows)
+        after, before = id_bounds(first_ms - WINDOW_MS, last_ms + WINDOW_MS)
+        copies = replace(request, after=after, before=before, search=_COPIES_WITH_TRACES, plan=COUNT_PLAN)
+        answer = yield _narrowed(copies, rows)
         copies_have_traces = any(count for (count,) in answer.rows())
         sources = failure_clues.ALL_SOURCES if copies_have_traces else failure_clues.PLACES_AND_PATHS
         step_ms = fine_step_ms(step_ms)
     else:
         sources = failure_clues.PLACES_AND_PATHS if size <= MOST_MESSAGES_BY_PATH else failure_clues.PLACES
-        step_ms = step_ms or trend_step_ms(min(lines.first_ms for lines in rows), max(lines.last_ms for lines in rows))
+        step_ms = step_ms or trend_step_ms(first_ms, last_ms)
 
-    matches = yield from _read_reports(request, rows, marks.names, sources, step_ms)
-    kinds = _own_kinds(rows)
-    nearby_count = sum(lines.messages for lines in nearby if (lines.scope, lines.key) in kinds)
+    matches = yield from _read_reports(request, kinds, marks.names, sources, step_ms)
     others = []
-    if sum(report.lines.messages for report in matches) < nearby_count:
-        everything = yield from _read_reports(surroundings, rows, marks.names, sources, step_ms)
-        others = _without(everything, matches, step_ms)
+    for part in surroundings:
+        reports = yield from _read_reports(_narrowed(part.request, rows), kinds, marks.names, sources, step_ms)
+        others += _without(reports, matches, step_ms) if part.has_matches else reports
     joins = {(lines.scope, lines.logged_key): lines for lines in rows if lines.logged_key}
     for report in others:
-        if copies := joins.get((report.lines.scope, report.lines.key)):
-            report.lines = _following_like(copies, report.lines)
-    return _paired(list(_following_as(followed, matches)), others, marks)
+        if model := joins.get((report.lines.scope, report.lines.key)):
+            report.lines = _following_like(model, report.lines)
+    return (yield from _paired(list(_following_as(followed, matches)), others, marks, request))
 
 
 def _own_kinds(rows: Iterable[Occurrences]) -> set[_Error]:
@@ -158,16 +204,15 @@ def _origin(lines: Occurrences) -> tuple[object, ...]:
 
 
 def _read_reports(
-    request: Tabulate, rows: Sequence[Occurrences], limits: Sequence[str], sources: Sequence[str], step_ms: int
+    request: Tabulate, kinds: set[_Error], limits: Sequence[str], sources: Sequence[str], step_ms: int
 ) -> Reads[list[FailureReport]]:
-    """Read the messages that have the own kinds of `rows`, by their clues."""
+    """Read the messages that have one of `kinds` themselves, by their clues."""
     also_by = [Dimension(f"clue_{number}", Value(source)) for number, source in enumerate(sources)]
     plan = occurrences_plan(step_ms, by_sender=True, limits=limits, also_by=also_by)
     with_heading = replace(plan, stages=(failure_clues.HEADING, *plan.stages))
-    answer = yield replace(_narrowed(request, rows), plan=encoded_plan(with_heading))
+    answer = yield replace(request, plan=encoded_plan(with_heading))
     table = list(answer.rows())
     start = list(plan.stages[0].writes()).index(also_by[0].name)
-    kinds = _own_kinds(rows)
     return [
         FailureReport.of(lines, *cells[start : start + len(sources)])
         for cells, lines in zip(table, occurrences_from_rows(plan, table), strict=True)
@@ -191,7 +236,7 @@ def _without(reports: Iterable[FailureReport], matches: Iterable[FailureReport],
         matched[group] -= count
         if count < report.lines.messages:
             lines = report.lines._replace(messages=report.lines.messages - count)
-            rest.append(FailureReport(lines, report.clues, report.trace))
+            rest.append(report.with_lines(lines))
     return rest
 
 
@@ -216,9 +261,7 @@ def _following_as(followed: Iterable[Occurrences], reports: Sequence[FailureRepo
             model = models[0]
             # The last row also stands for the lines that have arrived since.
             count = min(remaining, model.messages) if len(models) > 1 else remaining
-            yield FailureReport(
-                _following_like(model, report.lines._replace(messages=count)), report.clues, report.trace
-            )
+            yield report.with_lines(_following_like(model, report.lines._replace(messages=count)))
             remaining -= count
             models[0] = model._replace(messages=model.messages - count)
             if len(models) > 1 and not models[0].messages:
@@ -230,9 +273,9 @@ def _following_like(model: Occurrences, lines: Occurrences) -> Occurrences:
 
 
 def _paired(
-    matches: Sequence[FailureReport], others: Sequence[FailureReport], marks: LimitedMarks
-) -> list[Occurrences]:
-    """Return the rows of `matches` with their `partner_values` and `failures`."""
+    matches: Sequence[FailureReport], others: Sequence[FailureReport], marks: LimitedMarks, request: Tabulate
+) -> Reads[list[Occurrences]]:
+    """Return the rows of `matches` with their `partner_values`, `partner_term` and `failures`."""
     others_by_error = _by_error(others)
     result: list[Occurrences] = []
     for error, reports in _by_error(matches).items():
@@ -243,9 +286,13 @@ def _paired(
         for burst in runs_of(with_others, WINDOW_MS):
             failure_clues.add_routes_of_paths(burst)
         failure_clues.make_comparable(with_others)
+        if "host" in marks.names_for(reports[0].lines):
+            yield from join_host_names(with_others, request)
         share_limit_values(with_others, marks.cover)
         failures = count_once(reports, marks.cover)
-        result += (report.lines._replace(failures=count) for report, count in zip(reports, failures, strict=True))
+        terms = terms_for_partners(reports, marks.cover)
+        for report, count, term in zip(reports, failures, terms, strict=True):
+            result.append(report.lines._replace(failures=count, partner_term=term))
     return result
 
 

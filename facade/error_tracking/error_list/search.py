@@ -24,16 +24,18 @@ from common.error_tracking.failure_counts import failure_trend, failures_by_row,
 from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
-from common.error_tracking.marks.mark_limits import DIMENSION_OF, MarkLimit
+from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.message_kind_hashes import hash_of
 from common.error_tracking.marks.search_conditions import exact_service_term, narrowed_search, service_term, value_term
+from common.errors import RequestError
 from common.query.error_tracking import classify_record, own_words
 from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND
 from common.query.grouping.time_buckets import trend_step_ms
 from common.query.levels.log_levels import LEVELS
 from common.query.protocol.summary_requests import Classify
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
+from common.query.syntax.parser import parse
 from common.query.syntax.quoting import quoted
 from common.query.values.text_normalisation import folded
 from common.telemetry.metrics import Timing
@@ -398,15 +400,21 @@ class ErrorSearch:
 
     def _without_unlisted(self, query: str, template: str, keys: list[str], listed: list[Occurrences]) -> str:
         """Make a row's query exclude the places whose lines this list leaves out, or note that there are too many."""
-        exclusions = self._place_exclusion_terms(template, keys, listed) if self._unlisted else []
-        extended = " ".join([query, *exclusions])
-        if len(exclusions) <= NAMED_PLACES and len(extended) <= QUERY_CHARACTERS:
-            return extended
-        self._patterns.notes.append(
-            f"The queries of some rows also find {'open' if self._lists_hidden else 'hidden'} lines, because "
-            "there are too many services, environments or other limits to exclude. This does not affect the counts."
-        )
-        return query
+        if not self._unlisted:
+            return query
+        places = self._place_exclusion_terms(template, keys, listed)
+        copies = self._partner_exclusion_terms(keys) if self._has_limited_marks and not self._lists_hidden else []
+        for exclusions in ([*places, *copies], places, []):
+            extended = " ".join([query, *filter(None, exclusions)])
+            if not exclusions or (len(places) <= NAMED_PLACES and _is_short_enough(extended)):
+                break
+        if len(exclusions) < len(places) + len(copies) or "" in exclusions:
+            self._patterns.notes.append(
+                f"The queries of some rows also find {'open' if self._lists_hidden else 'hidden'} lines, because "
+                "there are too many services, environments or other limits to exclude, or because only their time "
+                "tells logged copies apart. This does not affect the counts."
+            )
+        return extended
 
     def _exceptions_of_mark(self, template: str, row_keys: list[str]) -> list[str]:
         """Return the kinds to make exceptions for when someone ignores or resolves (marks) this row.
@@ -438,10 +446,11 @@ class ErrorSearch:
         For example, if an error is ignored in the service `shop`, its row in the open list gets a term that excludes
         `shop`. If it is ignored only in staging, the term excludes only that environment of `shop`. `keys` identify the
         kinds that the row merges under `template`, and `listed` has the counts of the lines that it shows.
+        An empty term stands for lines that cannot be excluded.
         """
         listed_services = {lines.scope.service for lines in listed}
         listed_environments = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
-        listed_limits = self._limit_terms_by_service(listed) if self._has_limited_marks else {}
+        listed_limits = self._limit_terms_by_service(listed, keys) if self._has_limited_marks else {}
         row_keys = set(keys)
         terms = set()
         for lines in self._occurrences_of(self._unlisted, self._matcher.keys_matching(template)):
@@ -459,29 +468,53 @@ class ErrorSearch:
                 terms.add(f"-({term} {environment_term})")
             elif lines.key in row_keys and (limit_term := self._limit_term(lines)):
                 terms.add(f"-({term} {limit_term})")
-            elif lines.key in row_keys and listed_limits.get(service):
+            elif lines.key in row_keys and service in listed_limits:
                 # No limited mark applies to these lines, so such marks have put the others into this list.
-                terms.add(f"-({term} -({' OR '.join(sorted(listed_limits[service]))}))")
+                terms.add(listed_limits[service] and f"-({term} -({listed_limits[service]}))")
         return sorted(terms)
 
+    def _partner_exclusion_terms(self, keys: list[str]) -> list[str]:
+        """Like `_place_exclusion_terms`, for the lines that are hidden by the values of their partners."""
+        terms = defaultdict[str | None, set[str]](set)
+        for lines in self._occurrences_of(self._unlisted, keys):
+            if self._has_limited_mark(lines) and not self._limit_term(lines):
+                terms[lines.scope.service].add(_partner_term(lines, keys))
+        return [
+            "" if "" in of_service else f"-({service_term(service)} ({' OR '.join(sorted(of_service))}))"
+            for service, of_service in terms.items()
+        ]
+
+    def _has_limited_mark(self, lines: Occurrences) -> bool:
+        mark = self._verdicts.mark_of(lines)
+        return bool(mark and mark.only)
+
     def _limit_term(self, lines: Occurrences) -> str:
-        """Return the term for the caller, route or host to which the mark of these lines is limited, or ""."""
-        mark = self._verdicts.mark_of(lines) if lines.all_limit_values else None
+        """Return the term for the caller, route or host to which the mark of these lines is limited.
+
+        It is "" unless the lines have that value themselves.
+        """
+        mark = self._verdicts.mark_of(lines._replace(partner_values=())) if lines.limit_values else None
         if not (mark and mark.only):
             return ""
-        # Lines may have two values for one limit, their own and their event's.
-        value = next(value for name, value in lines.all_limit_values if MarkLimit.of(name, value) == mark.only)
-        term = value_term(DIMENSION_OF[mark.only.by], value)
+        term = value_term(DIMENSION_OF[mark.only.by], dict(lines.limit_values)[mark.only.by])
         if mark.environment is None:
             return term
         return f"({term} {value_term(ENVIRONMENT, mark.environment or None)})"
 
-    def _limit_terms_by_service(self, listed: list[Occurrences]) -> dict[str | None, set[str]]:
-        """Return the terms that select the listed lines, for each service in which all of them have limited marks."""
+    def _limit_terms_by_service(self, listed: list[Occurrences], keys: list[str]) -> dict[str | None, str]:
+        """Return the term that selects the listed lines, for each service in which all of them have limited marks.
+
+        It is "" if no term tells some of them from the other lines.
+        """
+        unlimited = {lines.scope.service for lines in self._paced(listed) if not self._has_limited_mark(lines)}
         terms = defaultdict[str | None, set[str]](set)
         for lines in self._paced(listed):
-            terms[lines.scope.service].add(self._limit_term(lines))
-        return {service: of_service for service, of_service in terms.items() if "" not in of_service}
+            if lines.scope.service not in unlimited:
+                terms[lines.scope.service].add(self._limit_term(lines) or _partner_term(lines, keys))
+        return {
+            service: "" if "" in of_service else " OR ".join(sorted(of_service))
+            for service, of_service in terms.items()
+        }
 
     def _scopes_by_line_count(self, row_keys: list[str]) -> list[MarkScope]:
         """Return the scopes (topic and service) of the listed lines of a row, the one with most lines first."""
@@ -495,6 +528,22 @@ class ErrorSearch:
         if len(keys) == 1:  # as in most of thousands of rows
             return by_key.get(next(iter(keys)), ())
         return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
+
+
+def _partner_term(lines: Occurrences, row_keys: list[str]) -> str:
+    """Return the `partner_term` of some lines. It was chosen within their kind, so in a merged row it names that."""
+    if len(row_keys) == 1 or not lines.partner_term:
+        return lines.partner_term
+    return f"({RECORD_KIND} = {quoted(classify_record.spelled(lines.own_key))} {lines.partner_term})"
+
+
+def _is_short_enough(query: str) -> bool:
+    """False if a query has too many characters or terms."""
+    try:
+        parse(query)
+    except RequestError:
+        return False
+    return True
 
 
 def _new_since_ms(request: Classify) -> int:

@@ -19,7 +19,7 @@ def shop(system, http):
     return Shop(system, http)
 
 
-def crash(shop, at_s, path, *, sent=True, logged=True, node="node-7", clue="", access_line=False):
+def crash(shop, at_s, path, *, sent=True, logged=True, node="node-7", container="", clue="", access_line=False):
     """Store the messages of one crash. `clue` is what its line shares with its event."""
     caller = path.split("/")[1] if clue == "caller" else "handle"
     stack = f"{TRACE}\n    at {caller} (/app/views.js:9:1)"
@@ -33,17 +33,26 @@ def crash(shop, at_s, path, *, sent=True, logged=True, node="node-7", clue="", a
         }
         request = {names.REQUEST_METHOD: "GET", names.REQUEST_URL: f"https://shop.example{path}"}
         route = "/cart/<article>" if path.startswith("/cart/") else path
-        shop.send(at_s, **event, **request, **{names.TRANSACTION: route, names.HOST: f"container-on-{node}"})
+        shop.send(
+            at_s, **event, **request, **{names.TRANSACTION: route, names.HOST: container or f"container-on-{node}"}
+        )
     if logged:
         fields = {"trace": {"trace_id": trace_id}, "other tracer": {"trace_id": f"f{trace_id[1:]}"}}.get(clue, {})
         heading = f"Exception on {path} [GET]\n" if clue == "heading" else ""
         shop.log(at_s + 0.25, heading + stack, host=node, truth=path, **fields)
     if access_line:
-        shop.log(at_s + 0.3, f'"GET {path} HTTP/1.1" 500', level="info", method="GET", path=path, status=500)
+        served = {"method": "GET", "path": path, "status": 500, "host": "proxy"}
+        shop.log(at_s + 0.3, f'"GET {path} HTTP/1.1" 500', level="info", **served)
 
 
 def open_and_hidden(shop, member="occurrences", **params):
     return [sum(row[member] for row in shop.rows(marks, **params)) for marks in ("open", "hidden")]
+
+
+def assert_that_queries_find_what_rows_count(shop):
+    for marks in ("open", "hidden"):
+        for row in shop.rows(marks):
+            assert shop.found(row["query"]) == row["messages"], row["query"]
 
 
 @pytest.mark.parametrize(
@@ -60,6 +69,7 @@ def test_a_line_is_hidden_only_if_it_is_certainly_of_the_ignored_route(shop, clu
     assert open_and_hidden(shop) == [15, 7]
     assert open_and_hidden(shop, "messages") == [38 - hidden_messages, hidden_messages]
     assert open_and_hidden(shop, q="truth=/cart/tea") == [15, 0]
+    assert_that_queries_find_what_rows_count(shop)
 
 
 @pytest.mark.parametrize("clue", ["trace", "caller", "heading"])
@@ -107,6 +117,88 @@ def test_a_host_may_have_two_names(shop, http, name):
     shop.mark("ignored", only={"host": name})
     assert open_and_hidden(shop) == [0, 5]
     assert shop.state() == "ignored"
+
+
+@pytest.mark.parametrize("name", ["node-7", "container-on-node-7"])
+@pytest.mark.parametrize("nodes", [["node-7"], ["node-7", "node-8"]])
+def test_either_name_of_a_host_hides_the_crashes_whose_events_are_lost(shop, name, nodes):
+    for number in range(12):
+        for offset_s, node in enumerate(nodes):
+            crash(shop, -1_000 + 70 * number + 20 * offset_s, "/checkout", node=node, sent=number % 4 == 2)
+    shop.mark("ignored", only={"host": name})
+
+    elsewhere = 12 * (len(nodes) - 1)
+    assert open_and_hidden(shop) == [elsewhere, 12]
+    assert open_and_hidden(shop, "messages") == [elsewhere * 15 // 12, 15]
+    assert open_and_hidden(shop, q="host=node-8") == [elsewhere, 0]
+    assert_that_queries_find_what_rows_count(shop)
+
+
+@pytest.mark.parametrize("second_container", ["same error", "other error", "has the collector's name", "successor"])
+def test_a_line_that_may_be_from_another_container_stays_open(shop, second_container):
+    for number in range(6):
+        crash(shop, -3_000 + 2 * number, "/checkout", container="first", sent=number % 2)
+    at_s = -1_000 if second_container == "successor" else -2_995
+    crash(shop, at_s, "/cart/tea", sent=False)
+    if second_container == "same error":
+        crash(shop, -2_993, "/cart/tea", container="second")
+    elif second_container != "successor":
+        name = "second" if second_container == "other error" else "node-7"
+        shop.send(-2_000, text="disk full", **{names.HOST: name})
+    shop.mark("ignored", only={"host": "first"})
+
+    assert not shop.rows("hidden", q="truth=/cart/tea")
+    still_open, hidden = open_and_hidden(shop, q="-disk")
+    assert hidden == (6 if second_container == "successor" else 3)
+    assert still_open + hidden == (8 if second_container == "same error" else 7)
+
+
+def test_a_busy_host_is_not_taken_for_the_one_whose_collector_lags(shop):
+    for number in range(40):
+        shop.log(-60 + number / 10, f"{TRACE}\n    at handle (/app/views.js:9:1)", host="node-8")
+    for number in range(3):
+        crash(shop, -60 + number, "/checkout")
+    shop.mark("ignored", only={"host": "container-on-node-7"})
+
+    assert open_and_hidden(shop) == [40, 3]
+
+
+def test_a_row_that_has_only_access_lines_counts_their_failures(shop):
+    for number in range(4):
+        crash(shop, -60 + number, "/checkout" if number % 2 else "/cart/tea", access_line=number % 2)
+    shop.mark("ignored", only={"host": "proxy"})
+
+    assert open_and_hidden(shop) == [2, 2]
+
+
+def test_a_query_says_that_it_finds_too_much_if_only_time_tells_lines_apart(shop, http):
+    crash(shop, -600, "/checkout")
+    crash(shop, -60, "/cart/tea")
+    shop.mark("ignored", only=CHECKOUT)
+
+    for marks in ("open", "hidden"):
+        answer = http.simulate_get("/v1/errors", params={"marks": marks}).json
+        assert [row["messages"] for row in answer["errors"]] == [2]
+        assert "queries of some rows also find" in answer["note"]
+
+
+def test_a_route_stands_for_all_its_paths_in_a_query(shop):
+    for number, name in enumerate(map("".join, itertools.product("klmnopqrst", repeat=2))):
+        crash(shop, -200 + number, f"/cart/{name}" if number % 9 else "/checkout", clue="heading")
+    shop.mark("ignored", only={"route": "/cart/*"})
+
+    assert open_and_hidden(shop, "messages") == [24, 176]
+    assert_that_queries_find_what_rows_count(shop)
+
+
+def test_a_line_outside_the_range_keeps_its_event(shop):
+    crash(shop, -70, "/checkout")
+    crash(shop, -30, "/cart/tea", sent=False)
+    shop.mark("ignored", only=CHECKOUT)
+
+    (row,) = shop.rows("hidden")
+    assert open_and_hidden(shop, **{"from": "50s"}) == [1, 0]
+    assert open_and_hidden(shop, to="50s") == [0, row["occurrences"]]
 
 
 def test_a_host_is_ignored_by_the_name_that_only_a_copy_of_another_kind_has(shop, http):
