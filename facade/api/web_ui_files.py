@@ -10,6 +10,7 @@ keep that permanently. It must revalidate a file that it has asked for with any 
 import base64
 import gzip
 import hashlib
+import html
 import re
 from collections.abc import Mapping
 from dataclasses import replace
@@ -17,6 +18,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from common.error_tracking.error_line_definition import ERRORS
 from facade.api.health_and_status import NO_STORE, REVALIDATE, failure
 from facade.api.joined_modules import join_modules
 from facade.api.responses import Document, MakeDocument
@@ -75,7 +77,8 @@ def page_documents() -> dict[str, MakeDocument]:
 
     @cache
     def page_document(name: str) -> Document:
-        body = _ASSET_LINK.sub(with_version, files[name].decode()).encode()
+        text = files[name].decode().replace("{error condition}", html.escape(ERRORS))
+        body = _ASSET_LINK.sub(with_version, text).encode()
         # The browser's Back button would show even a stale page from the cache, bypassing a proxy that wants a new
         # sign-in.
         return _document(body, ".html", NO_STORE | {"Content-Security-Policy": content_security_policy(body)})

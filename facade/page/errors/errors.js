@@ -10,7 +10,7 @@ import { upToDate } from "../log/url-state.js";
 import { quoted, urlOf, withTerms } from "../search/query-builder.js";
 import { iso } from "../chart/default-range.js";
 import { allSteps } from "../chart/series.js";
-import { ENVIRONMENT, STATUS } from "../record-values.js";
+import { ENVIRONMENT } from "../record-values.js";
 import { mayEdit, serverNow } from "../requests.js";
 import { AnswerAge } from "./age.js";
 import { UnmatchedMarks } from "./unmatched-marks.js";
@@ -18,7 +18,7 @@ import { errorOfRow, errorUrl } from "./error-link.js";
 import { RowNotes } from "./notes.js";
 import { SelectedRows, SelectRow, useSelection } from "./selection.js";
 
-const ERRORS = `(level>=error OR ${STATUS} >= 500)`; // Access lines have no level, or info.
+const ERRORS = `(${document.querySelector('meta[name="error-condition"]').content})`; // The server fills it in.
 const TOP = 500;
 const TOP_ENVIRONMENTS = 100;
 const NAMED_ENVIRONMENTS = 3; // A row names this many, and counts the others.

@@ -3,11 +3,13 @@
 import base64
 import gzip
 import hashlib
+import html
 import os
 import re
 import shutil
 from urllib.parse import parse_qsl
 
+from common.error_tracking.error_line_definition import ERRORS
 from facade.api import web_ui_files as pages
 
 VENDOR = pages.FOLDER / "vendor"
@@ -97,6 +99,11 @@ def test_a_page_has_a_tag_of_its_content_and_the_same_compressed_form_at_every_s
     assert gzip.decompress(index.gzipped) == index.body
     assert index.gzipped[4:8] == bytes(4), "the header has no time"
     assert index.headers["Content-Security-Policy"] == pages.content_security_policy(index.body)
+
+
+def test_the_server_tells_the_page_which_lines_are_errors():
+    page = pages.page_documents()["/"]({}).body.decode()
+    assert html.unescape(re.search('name="error-condition" content="([^"]*)"', page)[1]) == ERRORS
 
 
 def test_the_only_inline_script_that_a_page_may_run_is_its_import_map():
