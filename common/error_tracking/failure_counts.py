@@ -209,20 +209,14 @@ def _pair(copies: Iterable[_Tally], originals: Iterable[_Tally]) -> None:
                 waiting.popleft()  # It is of no use to later copies either.
             elif original.lines.first_ms > copy.lines.last_ms + WINDOW_MS:
                 break
-            elif _differ_in_environment(copy.lines, original.lines):
+            # Releases are not compared, because a log often has a version number where the SDK has a commit's hash.
+            elif copy.lines.differs_in_environment(original.lines):
                 skipped.append(waiting.popleft())
             else:
                 pairs = min(copy.failures, original.unpaired)
                 copy.failures -= pairs
                 original.unpaired -= pairs
         waiting.extendleft(reversed(skipped))
-
-
-def _differ_in_environment(first: Occurrences, second: Occurrences) -> bool:
-    """Releases are not compared, because a log often has a version number where the SDK has a commit's hash."""
-    if not (first.environment and second.environment):
-        return False
-    return environment_key(first.environment) != environment_key(second.environment)
 
 
 @dataclass(slots=True)

@@ -27,8 +27,9 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from typing import Protocol, TypeVar
 
 from common import ids
+from common.error_tracking import merging_similar_kinds
 from common.error_tracking.marks.error_states import Occurrences, Sender, occurrences_from_rows, occurrences_plan
-from common.error_tracking.marks.mark_storage import MarkScope, environment_key
+from common.error_tracking.marks.mark_storage import MarkScope
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
 from common.protocol.search import Search
 from common.query.conditions.condition_tree import Condition, Or
@@ -393,6 +394,15 @@ def _same_exceptions(errors: Iterable[_Error], events: Iterable[Occurrences]) ->
             and (fitting := finders[scope].fitting(key)) is not None
         ):
             found[scope, key] = fitting
+
+    # An event without words fits any words. If lines from several places fit it, none is known to be its copy.
+    wordings = defaultdict[_Error, list[str]](list)
+    for (scope, key), fitting in found.items():
+        if fitting and not own_words.split(fitting[0])[1]:
+            wordings[scope, fitting[0]].append(key)
+    for (scope, _), keys in wordings.items():
+        if len(keys) > 1 and len(list(merging_similar_kinds.merged(dict.fromkeys(sorted(keys), 1)))) > 1:
+            found |= {(scope, key): [] for key in keys}
     return found
 
 
@@ -400,9 +410,7 @@ def _may_follow(lines: Occurrences, event: Occurrences) -> bool:
     """False if the lines name another environment or release than the event."""
     if lines.release and event.release and lines.release != event.release:
         return False
-    if lines.environment and event.environment:
-        return environment_key(lines.environment) == environment_key(event.environment)
-    return True
+    return not lines.differs_in_environment(event)
 
 
 def _first_ms(row: _Timed) -> int:

@@ -13,7 +13,7 @@ from typing import Any, Literal, NamedTuple
 from msgspec.structs import replace
 
 from common.error_tracking.marks.mark_limits import DIMENSION_OF, LimitValues, limit_values_in
-from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark
+from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark, environment_key
 from common.error_tracking.migrations.joined_copies import is_older_than_join
 from common.query.error_tracking import classify_record, sentry_fields
 from common.query.grouping.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, TOPIC
@@ -86,6 +86,12 @@ class Occurrences(NamedTuple):
     @property
     def is_event(self) -> bool:
         return self.is_sent or bool(self.quote)
+
+    def differs_in_environment(self, other: "Occurrences") -> bool:
+        """True if both rows name an environment, and not the same."""
+        if not (self.environment and other.environment):
+            return False
+        return environment_key(self.environment) != environment_key(other.environment)
 
     def following(self, event: "Occurrences") -> "Occurrences":
         """Return these lines as the copies of an event."""

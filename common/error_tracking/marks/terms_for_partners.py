@@ -49,16 +49,16 @@ class _OpenMessages:
     def __init__(self, reports: Sequence[FailureReport], sender_term: str) -> None:
         self._sender_term = sender_term
         self._values = functools.cache(lambda names: {_values(report, names) for report in reports})
-        headings = {report.heading for report in reports}
-        self._has_path = functools.cache(lambda pattern: any(map(re.compile(pattern).fullmatch, headings)))
+        self._headings = sorted({report.heading for report in reports})
+        self._path_term = functools.cache(self._find_path_term)
 
     def term_for_other(self, report: FailureReport) -> str:
         """Return a term that selects the messages of `report` and none of these, or ""."""
         for names in _CHOICES:
             if names == _PATH:
-                for pattern in map(_path_pattern, _shapes_of(report)):
-                    if not self._has_path(pattern):
-                        return rf'({self._sender_term} msg~"(?-i){BEFORE_PATH}{pattern}(?:[\s?#;]|$)")'
+                is_open_path = (report.heading,) in self._values(_PATH)
+                for term in filter(None, map(self._path_term, [] if is_open_path else _shapes_of(report))):
+                    return term
                 continue
             values = _values(report, names)
             may_be_unread = bool(names) and not any(values)
@@ -66,6 +66,19 @@ class _OpenMessages:
                 terms = (value_term(name, value or None) for name, value in zip(names, values, strict=True))
                 return f"({' '.join([self._sender_term, *terms])})"
         return ""
+
+    def _find_path_term(self, shape: str) -> str:
+        """Return a term for the paths that fit a shape, except those of the open lines, or ""."""
+        pattern = _path_pattern(shape)
+        open_paths = list(filter(re.compile(pattern).fullmatch, self._headings))
+        if len(open_paths) > MOST_TERMS or any("*" in path for path in open_paths):
+            return ""
+        exception = f" -{_heading_term('|'.join(map(_path_pattern, open_paths)))}" if open_paths else ""
+        return f"({self._sender_term} {_heading_term(pattern)}{exception})"
+
+
+def _heading_term(path_pattern: str) -> str:
+    return rf'msg~"(?-i){BEFORE_PATH}(?:{path_pattern})(?:[\s?#;]|$)"'
 
 
 def _is_event(report: FailureReport) -> bool:
@@ -79,6 +92,7 @@ def _values(report: FailureReport, names: Sequence[str]) -> tuple[str, ...]:
         RECORD_KIND: classify_record.spelled(report.lines.logged_key) if RECORD_KIND in names else "",
         ENVIRONMENT: report.lines.environment or "",
         TRACE: report.trace,
+        "path": report.heading,
     }
     return tuple(values[name] for name in names)
 

@@ -54,11 +54,12 @@ def host(tmp_path_factory):
         ("plain", "route=/cart/*", 19),
         ("plain", "caller=sampling_shop.py:checkout", 53),
         ("plain", "host=node-7", 12),
-        ("plain", "host=3f2a9c1b7d10", 6),
+        ("plain", "host=3f2a9c1b7d10", 12),
+        ("plain", "host=b81e55d0c4a2", 60),
         ("traced", "route=/checkout", None),  # Only the crashes with an event are known to have that route.
         ("traced", "caller=sampling_shop.py:cart", 19),
         ("traced", "host=node-8", 60),
-        ("traced", "host=3f2a9c1b7d10", 6),
+        ("traced", "host=3f2a9c1b7d10", 12),
     ],
 )
 def test_open_and_hidden_add_up(host, service, limit, hidden):
@@ -71,10 +72,12 @@ def test_open_and_hidden_add_up(host, service, limit, hidden):
         threefold(host, "marks", "ignore", search, "--only", limit)
         try:
             lists = [client.patterns(search, marks=marks).patterns for marks in ("open", "hidden")]
+            found = [client.count(row.query).messages for rows in lists for row in rows]
             page = client.error(row.kind, service=service)
         finally:
             client.remove_mark(client.marks()[0]["id"])
 
     assert [[row.occurrences for row in rows] for rows in lists] == [[CRASHES - hidden], [hidden]]
+    assert found == [row.messages for rows in lists for row in rows]
     assert (page["state"], page["occurrences"]) == ("open", CRASHES)
     assert {value["value"]: value["occurrences"] for value in page["hosts"]} == {"node-7": 12, "node-8": 60}

@@ -185,9 +185,11 @@ def test_a_query_says_that_it_finds_too_much_if_only_time_tells_lines_apart(shop
 def test_a_route_stands_for_all_its_paths_in_a_query(shop):
     for number, name in enumerate(map("".join, itertools.product("klmnopqrst", repeat=2))):
         crash(shop, -200 + number, f"/cart/{name}" if number % 9 else "/checkout", clue="heading")
+    crash(shop, -50, "/cart/7", clue="heading")
+    crash(shop, -49, "/cart/unknown", sent=False, clue="heading")
     shop.mark("ignored", only={"route": "/cart/*"})
 
-    assert open_and_hidden(shop, "messages") == [24, 176]
+    assert open_and_hidden(shop, "messages") == [25, 178]
     assert_that_queries_find_what_rows_count(shop)
 
 

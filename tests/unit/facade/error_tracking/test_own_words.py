@@ -134,6 +134,20 @@ def test_a_copy_with_words_joins_an_event_without_any(shop, reason):
     assert [*shop.counts().values()] == [2]
 
 
+def test_an_event_without_words_does_not_join_the_lines_of_different_places(shop):
+    shop.send(-5, text=REFUSED, **{names.STACKTRACE: REFUSED})
+    for words in (WIDGET, CARD):
+        shop.log(-4.5, f"{words}: {REFUSED}")
+    assert shop.counts() == {KIND: 1, part(WIDGET): 1, part(CARD): 1}
+
+
+def test_copies_that_differ_only_in_a_name_join_their_events_without_words(shop):
+    for name in NAMES[:12]:
+        shop.send(-5, text=REFUSED, **{names.STACKTRACE: REFUSED})
+        shop.log(-4.5, f"cannot sync {name}: {REFUSED}")
+    assert shop.counts() == {KIND: 24}
+
+
 def test_a_copy_has_the_environment_of_an_event_that_the_search_does_not_match(shop):
     shop.send(-5, environment="staging", text=f"{CARD}: {REFUSED}", **{names.PLATFORM: "java"})
     shop.log(-4.5, f"shop.billing {CARD}: {REFUSED}")
