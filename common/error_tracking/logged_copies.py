@@ -23,7 +23,7 @@ import bisect
 import functools
 import itertools
 from collections import Counter, defaultdict
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Protocol, TypeVar
 
 from common import ids
@@ -237,7 +237,7 @@ def _read_closely(
     doubtful: list[Occurrences], quotes: Mapping[_Error, list[str]], search: Search, step_ms: int
 ) -> Reads[list[Occurrences]]:
     """Read the doubtful rows again, in steps so short that an event is near enough to every line of its step."""
-    from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
+    from_ms, to_ms = span_of(doubtful)
     may_differ_in_kind = any((lines.scope, lines.key) in quotes for lines in doubtful)
     services = {lines.scope.service for lines in doubtful}
     events_search = narrowed_search(EVENTS, in_services(services) if may_differ_in_kind else condition_for(doubtful))
@@ -415,6 +415,11 @@ def _may_follow(lines: Occurrences, event: Occurrences) -> bool:
 
 def _first_ms(row: _Timed) -> int:
     return row.first_ms
+
+
+def span_of(rows: Collection[_Timed]) -> tuple[int, int]:
+    """The times of the first and the last message of some rows."""
+    return min(row.first_ms for row in rows), max(row.last_ms for row in rows)
 
 
 def distance_ms(lines: Occurrences, event: Occurrences) -> int:

@@ -9,7 +9,6 @@ the SDK's name only around the time in which that name was in use.
 """
 
 import bisect
-import itertools
 import statistics
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -18,7 +17,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from common.error_tracking.failure_clues import FailureReport
-from common.error_tracking.logged_copies import WINDOW_MS, Reads, id_bounds
+from common.error_tracking.logged_copies import WINDOW_MS, Reads, id_bounds, span_of
 from common.error_tracking.marks.error_states import SENDER_FIELDS, Sender
 from common.error_tracking.marks.search_conditions import in_services, narrowed_search
 from common.error_tracking.messages_of_one_failure import hosts_that_may_pair
@@ -31,6 +30,7 @@ SURROUNDINGS_MS = 3_600_000  # Other containers are looked for so long before an
 MOST_TIMED_MESSAGES = 20_000  # The times of so many errors are read, the newest first.
 SAMPLED_EVENTS = 25  # So many messages of each SDK's name are compared with the lines of each host.
 MOST_COMPARISONS = 2_500  # With more combinations of an SDK's and a collector's name, none is placed.
+PAUSES_IN_USE = 5  # A name counts as in use for so many average pauses before its first event and after its last.
 # The next host's lines must be so much further away than those of the host at which a name is placed.
 CLEAR_FACTOR = 4
 CLEAR_MARGIN_MS = 10
@@ -61,7 +61,7 @@ def join_host_names(reports: Sequence[FailureReport], request: Tabulate) -> Read
     if not may_pair:
         return
     scope = reports[0].lines.scope
-    first_ms, last_ms = min(report.first_ms for report in reports), max(report.last_ms for report in reports)
+    first_ms, last_ms = span_of(reports)
     after, before = id_bounds(first_ms - SURROUNDINGS_MS, last_ms + SURROUNDINGS_MS)
     search = narrowed_search(_ERROR_LEVELS, in_services([scope.service]))
     request = replace(request, after=after, before=before, search=search)
@@ -139,13 +139,14 @@ def _distances_ms(event_times: Sequence[int], line_times: Mapping[str, Sequence[
 def _join(sent: Sequence[FailureReport], logged: Sequence[FailureReport]) -> None:
     """Give the SDK's messages and the lines of one host each other's name."""
     sdk_name, host = sent[0].clues.host, logged[0].clues.host
-    times = sorted(time_ms for report in sent for time_ms in (report.first_ms, report.last_ms))
+    first_ms, last_ms = span_of(sent)
     # The fewer events arrive, the longer a container may run before its first and after its last.
-    reach_ms = WINDOW_MS + 2 * max(later - earlier for earlier, later in itertools.pairwise(times))
+    pauses = max(sum(report.lines.messages for report in sent) - 1, 1)
+    reach_ms = WINDOW_MS + PAUSES_IN_USE * (last_ms - first_ms) // pauses
     for report in sent:
         report.clues = report.clues._replace(host=host, host_named_by="")
         report.add_partner_value("host", host)
     for report in logged:
         report.clues = report.clues._replace(host_named_by="")
-        if times[0] - reach_ms <= report.first_ms and report.last_ms <= times[-1] + reach_ms:
+        if first_ms - reach_ms <= report.first_ms and report.last_ms <= last_ms + reach_ms:
             report.add_partner_value("host", sdk_name)

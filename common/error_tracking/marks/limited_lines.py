@@ -28,6 +28,7 @@ from common.error_tracking.logged_copies import (
     follow_events,
     id_bounds,
     runs_of,
+    span_of,
 )
 from common.error_tracking.marks.error_states import (
     LimitedMarks,
@@ -52,6 +53,7 @@ from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.syntax.parser import parse
 
+FEW_MESSAGES = 300  # So few are read in short steps at once.
 # With fewer clues, more lines stay open, but the failures still add up.
 MOST_MESSAGES_BY_TRACE = 20_000  # Each of these may take a row, also because they are read in short steps.
 MOST_MESSAGES_BY_PATH = 100_000  # Each of these may take a row, if the paths have names in them.
@@ -78,7 +80,7 @@ def divided_by_limits(
         return followed
 
     # The table tells which of these errors have several senders, except for the messages that it has left out.
-    first_ms, last_ms = min(lines.first_ms for lines in concerned), max(lines.last_ms for lines in concerned)
+    first_ms, last_ms = span_of(concerned)
     plan = occurrences_plan(by_sender=True)
     left_out: list[Occurrences] = []
     surroundings = []
@@ -161,30 +163,45 @@ def _read_and_pair(
         request = _narrowed(request, rows)
     size += sum(lines.messages for lines in left_out if lines.scope.service in services)
 
-    first_ms, last_ms = min(lines.first_ms for lines in rows), max(lines.last_ms for lines in rows)
-    sources: Sequence[str]
-    if size <= MOST_MESSAGES_BY_TRACE:
-        # Nearly every event has a trace id of its own, and so would take a row. That is useless unless copies have ids.
-        after, before = id_bounds(first_ms - WINDOW_MS, last_ms + WINDOW_MS)
-        copies = replace(request, after=after, before=before, search=_COPIES_WITH_TRACES, plan=COUNT_PLAN)
-        answer = yield _narrowed(copies, rows)
-        copies_have_traces = any(count for (count,) in answer.rows())
-        sources = failure_clues.ALL_SOURCES if copies_have_traces else failure_clues.PLACES_AND_PATHS
-        step_ms = fine_step_ms(step_ms)
-    else:
-        sources = failure_clues.PLACES_AND_PATHS if size <= MOST_MESSAGES_BY_PATH else failure_clues.PLACES
-        step_ms = step_ms or trend_step_ms(first_ms, last_ms)
-
-    matches = yield from _read_reports(request, kinds, marks.names, sources, step_ms)
-    others = []
-    for part in surroundings:
-        reports = yield from _read_reports(_narrowed(part.request, rows), kinds, marks.names, sources, step_ms)
-        others += _without(reports, matches, step_ms) if part.has_matches else reports
+    sources, steps_ms = yield from _clues_and_steps(rows, size, request, step_ms)
     joins = {(lines.scope, lines.logged_key): lines for lines in rows if lines.logged_key}
-    for report in others:
-        if model := joins.get((report.lines.scope, report.lines.key)):
-            report.lines = _following_like(model, report.lines)
-    return (yield from _paired(list(_following_as(followed, matches)), others, marks, request))
+    for length_ms in steps_ms:
+        matches = yield from _read_reports(request, kinds, marks.names, sources, length_ms)
+        others = []
+        for part in surroundings:
+            reports = yield from _read_reports(_narrowed(part.request, rows), kinds, marks.names, sources, length_ms)
+            others += _without(reports, matches, length_ms) if part.has_matches else reports
+        for report in others:
+            if copies := joins.get((report.lines.scope, report.lines.key)):
+                report.lines = _following_like(copies, report.lines)
+        paired, is_decided = yield from _paired(list(_following_as(followed, matches)), others, marks, request)
+        if is_decided:
+            break
+    return paired
+
+
+def _clues_and_steps(
+    rows: Sequence[Occurrences], size: int, request: Tabulate, step_ms: int
+) -> Reads[tuple[Sequence[str], list[int]]]:
+    """Choose what to group `size` messages by, and the steps of time to try one after another.
+
+    The cost lies in the number of rows, so short steps come first only if they add few.
+    """
+    first_ms, last_ms = span_of(rows)
+    long_ms = step_ms or max(trend_step_ms(first_ms, last_ms), WINDOW_MS)
+    short_ms = fine_step_ms(step_ms)
+    if size > MOST_MESSAGES_BY_TRACE:
+        return failure_clues.PLACES_AND_PATHS if size <= MOST_MESSAGES_BY_PATH else failure_clues.PLACES, [long_ms]
+
+    # Nearly every event has a trace id of its own, and so would take a row. That is useless unless copies have ids.
+    after, before = id_bounds(first_ms - WINDOW_MS, last_ms + WINDOW_MS)
+    copies = replace(request, after=after, before=before, search=_COPIES_WITH_TRACES, plan=COUNT_PLAN)
+    answer = yield _narrowed(copies, rows)
+    if any(count for (count,) in answer.rows()):
+        return failure_clues.ALL_SOURCES, [short_ms]
+    if size <= FEW_MESSAGES or long_ms <= WINDOW_MS:
+        return failure_clues.PLACES_AND_PATHS, [short_ms]
+    return failure_clues.PLACES_AND_PATHS, [long_ms, short_ms]
 
 
 def _own_kinds(rows: Iterable[Occurrences]) -> set[_Error]:
@@ -274,8 +291,9 @@ def _following_like(model: Occurrences, lines: Occurrences) -> Occurrences:
 
 def _paired(
     matches: Sequence[FailureReport], others: Sequence[FailureReport], marks: LimitedMarks, request: Tabulate
-) -> Reads[list[Occurrences]]:
-    """Return the rows of `matches` with their `partner_values`, `partner_term` and `failures`."""
+) -> Reads[tuple[list[Occurrences], bool]]:
+    """Return the rows of `matches` with what their pairing tells, and False if shorter steps would tell more."""
+    is_decided = True
     others_by_error = _by_error(others)
     result: list[Occurrences] = []
     for error, reports in _by_error(matches).items():
@@ -288,12 +306,12 @@ def _paired(
         failure_clues.make_comparable(with_others)
         if "host" in marks.names_for(reports[0].lines):
             yield from join_host_names(with_others, request)
-        share_limit_values(with_others, marks.cover)
+        is_decided &= share_limit_values(with_others, marks.cover)
         failures = count_once(reports, marks.cover)
         terms = terms_for_partners(reports, marks.cover)
         for report, count, term in zip(reports, failures, terms, strict=True):
             result.append(report.lines._replace(failures=count, partner_term=term))
-    return result
+    return result, is_decided
 
 
 def _by_error(reports: Iterable[FailureReport]) -> Mapping[_Error, list[FailureReport]]:

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from common import ids
 from common.error_tracking import messages_of_one_failure
 from common.error_tracking.marks import limited_lines
 from common.query.error_tracking import sentry_fields as names
@@ -221,6 +222,27 @@ def test_the_query_of_an_open_row_excludes_the_route_that_is_ignored_and_no_othe
 
     (row,) = shop.rows()
     assert shop.found(row["query"]) == row["messages"] == 2
+
+
+@pytest.mark.parametrize(
+    ("unlogged_s", "lost_s", "expected"), [([], [], [0, 3]), ([0], [], [0, 4]), ([0], [500], [1, 4])]
+)
+def test_long_steps_are_read_again_unless_lines_and_events_end_together(
+    shop, monkeypatch, unlogged_s, lost_s, expected
+):
+    monkeypatch.setattr(limited_lines, "FEW_MESSAGES", 0)
+    step_start_s = -2 * HOUR_S - ids.now_ms() // 1_000 % HOUR_S + 5
+    crash(shop, -40 * HOUR_S, "/checkout")
+    for at_s in (300, 900):
+        crash(shop, step_start_s + at_s, "/checkout")
+    for at_s in unlogged_s:
+        crash(shop, step_start_s + at_s, "/checkout", logged=False)
+    for at_s in lost_s:
+        crash(shop, step_start_s + at_s, "/cart/tea", sent=False)
+    shop.mark("ignored", only=CHECKOUT)
+
+    assert open_and_hidden(shop) == expected
+    assert open_and_hidden(shop, "messages")[0] == len(lost_s)
 
 
 def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
