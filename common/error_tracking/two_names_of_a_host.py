@@ -30,7 +30,7 @@ SURROUNDINGS_MS = 3_600_000  # Other containers are looked for so long before an
 MOST_TIMED_MESSAGES = 20_000  # The times of so many errors are read, the newest first.
 SAMPLED_EVENTS = 25  # So many messages of each SDK's name are compared with the lines of each host.
 MOST_COMPARISONS = 2_500  # With more combinations of an SDK's and a collector's name, none is placed.
-PAUSES_IN_USE = 5  # A name counts as in use for so many average pauses before its first event and after its last.
+PAUSES_IN_USE = 10  # A name counts as in use for so many average pauses before its first event and after its last.
 # The next host's lines must be so much further away than those of the host at which a name is placed.
 CLEAR_FACTOR = 4
 CLEAR_MARGIN_MS = 10

@@ -20,8 +20,8 @@ def shop(system, http):
     return Shop(system, http)
 
 
-def crash(shop, at_s, path, *, sent=True, logged=True, node="node-7", container="", clue="", access_line=False):
-    """Store the messages of one crash. `clue` is what its line shares with its event."""
+def crash(shop, at_s, path, *, sent=True, logged=True, node="node-7", container="", clue="", proxy=""):
+    """Store the messages of one crash. `clue` is what its line shares with its event. A `proxy` logs the request."""
     caller = path.split("/")[1] if clue == "caller" else "handle"
     stack = f"{TRACE}\n    at {caller} (/app/views.js:9:1)"
     trace_id = f"{round(-1_000 * at_s):032x}"
@@ -41,8 +41,8 @@ def crash(shop, at_s, path, *, sent=True, logged=True, node="node-7", container=
         fields = {"trace": {"trace_id": trace_id}, "other tracer": {"trace_id": f"f{trace_id[1:]}"}}.get(clue, {})
         heading = f"Exception on {path} [GET]\n" if clue == "heading" else ""
         shop.log(at_s + 0.25, heading + stack, host=node, truth=path, **fields)
-    if access_line:
-        served = {"method": "GET", "path": path, "status": 500, "host": "proxy"}
+    if proxy:
+        served = {"method": "GET", "path": path, "status": 500, "host": proxy}
         shop.log(at_s + 0.3, f'"GET {path} HTTP/1.1" 500', level="info", **served)
 
 
@@ -99,7 +99,7 @@ def test_a_path_tells_the_route_although_the_sdk_also_sends_its_log(shop):
 
 def test_uncertain_lines_are_hidden_once_every_route_is(shop):
     for number in range(4):
-        crash(shop, -60 + number, "/checkout" if number % 2 else "/cart/tea", access_line=True)
+        crash(shop, -60 + number, "/checkout" if number % 2 else "/cart/tea", proxy="node-1")
     shop.mark("ignored", only=CHECKOUT)
     assert open_and_hidden(shop) == [2, 2]
 
@@ -166,8 +166,8 @@ def test_a_busy_host_is_not_taken_for_the_one_whose_collector_lags(shop):
 
 def test_a_row_that_has_only_access_lines_counts_their_failures(shop):
     for number in range(4):
-        crash(shop, -60 + number, "/checkout" if number % 2 else "/cart/tea", access_line=number % 2)
-    shop.mark("ignored", only={"host": "proxy"})
+        crash(shop, -60 + number, "/checkout", proxy=f"proxy-{number % 2}")
+    shop.mark("ignored", only={"host": "proxy-0"})
 
     assert open_and_hidden(shop) == [2, 2]
 
@@ -292,7 +292,7 @@ def test_changes_list_failed_requests_only_if_no_crash_explains_them(shop, http,
         shop.log(hour * HOUR_S, "all is well", level="info")
     for number in range(20):
         path = ("/checkout", "/pay", "/login", "/search", "/help")[number % 5]
-        crash(shop, -600 + number, path, sent=not number % sent_share, access_line=True)
+        crash(shop, -600 + number, path, sent=not number % sent_share, proxy="node-1")
     for number in range(other_failures):
         shop.log(-600 + number, '"GET /up HTTP/1.1" 500', level="info", method="GET", path="/up", status=500)
 
