@@ -21,6 +21,7 @@ from common.cluster.process_cluster_id import IdFollower
 from common.cluster.registry_client import Registration
 from common.config.notify_reloading import DestinationKinds, LiveConfig
 from common.data_folder import copy_detection
+from common.error_tracking.error_line_definition import ERRORS
 from common.errors import OverloadError
 from common.formats.lines.catalog import FormatCatalog
 from common.rpc.client import PooledTransport, WaitingTransport
@@ -173,7 +174,7 @@ class Assembly:
             intake=SinkIntake(self.sink, settings.all_topics),
             subscriptions=subscriptions,
             streams=streams,
-            documents=documents | page_documents() | OPENAPI_DOCUMENTS,
+            documents=documents | page_documents(ERRORS) | OPENAPI_DOCUMENTS,
             metrics=metrics,
             queries=queries,
             cluster_tokens=cluster_tokens,

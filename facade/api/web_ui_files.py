@@ -18,7 +18,6 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from common.error_tracking.error_line_definition import ERRORS
 from facade.api.health_and_status import NO_STORE, REVALIDATE, failure
 from facade.api.joined_modules import join_modules
 from facade.api.responses import Document, MakeDocument
@@ -43,11 +42,11 @@ _ASSET_LINK = re.compile(r'\bassets/([^"\s]+)(?=")')
 _IMPORT_MAP = re.compile(rb'<script type="importmap">(.*?)</script>', re.DOTALL)
 
 
-def page_documents() -> dict[str, MakeDocument]:
+def page_documents(error_condition: str) -> dict[str, MakeDocument]:
     """Return a function for each route of the web UI that produces its response.
 
     All files are read now, so that an upgrade on disk does not change a running server. They are joined and compressed
-    when they are first requested.
+    when they are first requested. The page gets `error_condition`, the query that says which lines are errors.
     """
     # A request's path is only looked up in this table, and never reaches the file system.
     files = {
@@ -77,7 +76,7 @@ def page_documents() -> dict[str, MakeDocument]:
 
     @cache
     def page_document(name: str) -> Document:
-        text = files[name].decode().replace("{error condition}", html.escape(ERRORS))
+        text = files[name].decode().replace("{error condition}", html.escape(error_condition))
         body = _ASSET_LINK.sub(with_version, text).encode()
         # The browser's Back button would show even a stale page from the cache, bypassing a proxy that wants a new
         # sign-in.

@@ -235,7 +235,7 @@ def test_the_manuals_proxy_leads_every_page_and_no_other_route_to_the_sign_in():
 
 
 def test_the_back_button_cannot_take_a_page_from_the_cache_after_a_sign_out():
-    documents = page_documents()
+    documents = page_documents("level>=error")
 
     assert {"no-store"} == {documents[path]({}).headers["Cache-Control"] for path in PAGES}
 

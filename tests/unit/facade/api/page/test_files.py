@@ -29,7 +29,7 @@ def test_vendored_files_are_listed_with_their_hashes():
 
 def test_every_import_and_link_names_an_existing_file_that_is_served():
     """An editor can follow each of them. None is an absolute URL, which would fail behind a proxy's path prefix."""
-    asset = pages.page_documents()["/assets/{name:path}"]
+    asset = pages.page_documents(ERRORS)["/assets/{name:path}"]
     libraries = ("preact", "preact/hooks", "htm")  # resolved by the import map
     names = set()
     for script in set(pages.FOLDER.rglob("*.js")) - set(VENDOR.iterdir()):
@@ -48,7 +48,7 @@ def test_every_import_and_link_names_an_existing_file_that_is_served():
 
 
 def test_a_browser_must_revalidate_an_asset_and_is_told_of_a_missing_one():
-    asset = pages.page_documents()["/assets/{name:path}"]
+    asset = pages.page_documents(ERRORS)["/assets/{name:path}"]
     name = next(file.name for file in sorted(pages.FOLDER.glob("*.js"), key=lambda file: file.stat().st_size))
     assert "no-cache" == asset({"name": name}).headers["Cache-Control"]
     assert "text/javascript" == asset({"name": name}).media_type
@@ -64,7 +64,7 @@ def linked_by(documents):
 
 def test_the_page_gets_all_of_our_modules_in_one_response():
     """An import or export that cannot be joined fails here, with the reason."""
-    documents = pages.page_documents()
+    documents = pages.page_documents(ERRORS)
     links = linked_by(documents)
     [script] = [link for link in links if link["name"].endswith(".js") and not link["name"].startswith("vendor/")]
 
@@ -77,12 +77,12 @@ def test_the_page_gets_all_of_our_modules_in_one_response():
 
 def test_a_browser_keeps_a_file_only_under_the_version_that_it_really_has(tmp_path, monkeypatch):
     """During an upgrade, the page of one release may ask a host of another."""
-    ours = pages.page_documents()
+    ours = pages.page_documents(ERRORS)
     shutil.copytree(pages.FOLDER, tmp_path, dirs_exist_ok=True, ignore=shutil.ignore_patterns("swagger*"))
     (tmp_path / "added.js").write_text("export const added = 1;")
     (tmp_path / "style.css").write_text("p {}")
     monkeypatch.setattr(pages, "FOLDER", tmp_path)
-    theirs = pages.page_documents()
+    theirs = pages.page_documents(ERRORS)
 
     def revalidated(page, host):
         answers = {link["name"]: host["/assets/{name:path}"](link) for link in linked_by(page)}
@@ -93,7 +93,7 @@ def test_a_browser_keeps_a_file_only_under_the_version_that_it_really_has(tmp_pa
 
 
 def test_a_page_has_a_tag_of_its_content_and_the_same_compressed_form_at_every_server():
-    documents = pages.page_documents()
+    documents = pages.page_documents(ERRORS)
     index, api = documents["/"]({}), documents["/api"]({})
     assert index.etag not in ("", api.etag)
     assert gzip.decompress(index.gzipped) == index.body
@@ -102,7 +102,7 @@ def test_a_page_has_a_tag_of_its_content_and_the_same_compressed_form_at_every_s
 
 
 def test_the_server_tells_the_page_which_lines_are_errors():
-    page = pages.page_documents()["/"]({}).body.decode()
+    page = pages.page_documents(ERRORS)["/"]({}).body.decode()
     assert html.unescape(re.search('name="error-condition" content="([^"]*)"', page)[1]) == ERRORS
 
 
