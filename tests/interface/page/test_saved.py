@@ -1,9 +1,11 @@
 """Saved searches, their overview, and the memory of the search box."""
 
 import re
+from urllib.parse import unquote_plus
 
 import pytest
 
+from common.error_tracking.error_line_definition import ERRORS
 from scripts.client import Client
 from tests.support.clusters import another_facade
 from tests.support.page import CHROMIUM, assert_accessible_and_fits, expect, post, search, texts, url
@@ -64,6 +66,15 @@ def test_pinned_searches_share_one_range_until_they_are_removed(page, shared_hos
             client.remove_search(saved["name"])
     page.goto(url(shared_host, saved="Weight"))
     expect(page.get_by_role("alert")).to_contain_text("no saved search")
+
+
+def test_a_pinned_list_of_errors_charts_what_the_server_calls_an_error(page, shared_host):
+    with Client(url(shared_host)) as client:
+        client.save_search("Broken", "@service=kiln", view={"view": "errors"}, pinned=True)
+        with page.expect_request(lambda request: "/v1/counts" in request.url and "kiln" in request.url) as counted:
+            page.goto(url(shared_host, "/overview"))
+        client.remove_search("Broken")
+    assert ERRORS in unquote_plus(counted.value.url)
 
 
 def test_stages_are_completed_and_valid_queries_are_remembered(page, shared_host):
