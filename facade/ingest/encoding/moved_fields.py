@@ -2,8 +2,9 @@
 
 Each such field is written as `name: value` after the entry's own text. A value may have lines that look the same, so
 the last part has the hidden field MOVED, a *note* such as `1*40,3001 89abcdef`. It has the number of lines of each
-field, here 40 fields of one line and one of 3,001, and a checksum of their names. A third word says that further fields
-were left out, because the text is JSON or logfmt that has them already.
+field, here 40 fields of one line and one of 3,001, and a checksum of their names. A number is followed by a colon for
+each `: ` within the field's name. The word `parsed` at the end says that further fields were left out, because the text
+is JSON or logfmt that has them already.
 
 The note counts lines, because the masks of an import change lengths but rarely lines. If they do, the checksum fails.
 """
@@ -23,7 +24,7 @@ from facade.ingest.json_decoding import json_in
 AFTER_NAME = ": "
 
 _PARSED = " parsed"
-_COUNT = r"[1-9][0-9]{0,6}(?:\*[1-9][0-9]{0,6})?"
+_COUNT = r"[1-9][0-9]{0,6}:*(?:\*[1-9][0-9]{0,6})?"
 _NOTE = re.compile(rf"(?P<counts>(?:{_COUNT}(?:,{_COUNT})*)?) (?P<checksum>[0-9a-f]{{8}})(?P<parsed>{_PARSED})?")
 
 
@@ -58,9 +59,9 @@ def fields_in(text: str) -> list[tuple[str, str]]:
 
 def note_of(lines: Sequence[tuple[str, str]], *, is_parsed: bool = False, earlier: str = "") -> str:
     """Return the note for some fields, each given as its name and its whole line. They follow any `earlier` note's."""
-    line_counts = (line.count("\n") + 1 for _, line in lines)
-    runs = ((count, len(list(equal))) for count, equal in itertools.groupby(line_counts))
-    counts = [f"{count}*{fields}" if fields > 1 else str(count) for count, fields in runs]
+    shapes = (str(line.count("\n") + 1) + ":" * name.count(AFTER_NAME) for name, line in lines)
+    runs = ((shape, len(list(equal))) for shape, equal in itertools.groupby(shapes))
+    counts = [f"{shape}*{fields}" if fields > 1 else shape for shape, fields in runs]
     checksum = 0
     if before := _NOTE.fullmatch(earlier):
         counts[:0] = filter(None, [before["counts"]])
@@ -76,27 +77,36 @@ def described_by(note: str, texts: Sequence[str]) -> MovedFields | None:
     if not match:
         return None
     text = "".join(texts)
-    runs = [(int(count), int(fields or 1)) for count, fields in re.findall(r"(\d+)\*?(\d*)", match["counts"])]
+    runs = [
+        (int(count), len(colons), int(fields or 1))
+        for count, colons, fields in re.findall(r"(\d+)(:*)\*?(\d*)", match["counts"])
+    ]
     if not runs:
         return MovedFields(len(text), {}, bool(match["parsed"]))
 
-    total = sum(count * fields for count, fields in runs)
+    total = sum(count * fields for count, _, fields in runs)
     lines = text.rsplit("\n", total)[-total:]
     if len(lines) < total:
         return None
     remaining = iter(lines)
-    written = ["\n".join(itertools.islice(remaining, count)) for count, fields in runs for _ in range(fields)]
+    (first, first_colons), *later = (
+        ("\n".join(itertools.islice(remaining, count)), colons) for count, colons, fields in runs for _ in range(fields)
+    )
+    later_fields = [_name_and_value(written, colons) for written, colons in later]
 
     # The first field begins a line, or else a part, which needs no line break after a text that ends with a blank.
     line_start = len(text) - len("\n".join(lines))
     part_starts = itertools.accumulate(map(len, texts))
-    later_names = [field.partition(AFTER_NAME)[0] for field in written[1:]]
     for skipped in (0, *(start - line_start for start in part_starts if 0 < start - line_start < len(lines[0]))):
-        first = written[0][skipped:]
-        if _checksum([first.partition(AFTER_NAME)[0], *later_names]) == int(match["checksum"], 16):
-            pairs = (field.partition(AFTER_NAME) for field in (first, *written[1:]))
-            return MovedFields(line_start + skipped, {name: value for name, _, value in pairs}, bool(match["parsed"]))
+        pairs = [_name_and_value(first[skipped:], first_colons), *later_fields]
+        if _checksum(name for name, _ in pairs) == int(match["checksum"], 16):
+            return MovedFields(line_start + skipped, dict(pairs), bool(match["parsed"]))
     return None
+
+
+def _name_and_value(written: str, colons_in_name: int) -> tuple[str, str]:
+    *pieces_of_name, value = written.split(AFTER_NAME, colons_in_name + 1)
+    return AFTER_NAME.join(pieces_of_name), value
 
 
 def _checksum(names: Iterable[str], earlier: int = 0) -> int:

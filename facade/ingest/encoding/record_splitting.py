@@ -139,6 +139,8 @@ class Divider:
         kept_text, lines, cut_names = _within(self._entry_bytes, record.text, lines)
         moved_text = "\n".join(line for _, line in lines).encode()
         texts = [*_pieces(kept_text, most_bytes), *_pieces(moved_text, most_bytes)] or [""]
+        if lines and len(texts) == 1:  # The record has no text. Its moved fields need a later part for their note.
+            texts.insert(0, "")
         if cut_names:
             first_fields = {**first_fields, CUT: truncated(",".join(cut_names), NOTES_BYTES // 3)}
         if is_whole and len(texts) == 1:

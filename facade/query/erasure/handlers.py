@@ -587,9 +587,8 @@ def _further_matches(
     except QueryError:  # It exceeds the limits of a query, which must not prevent the erasure that was asked for.
         return UNSET
     context = request.context
-    further = len(_find_matches(services.client, wider, context.timing, context.must_end, matched.entries)) - len(
-        matched
-    )
+    wider_matches = _find_matches(services.client, wider, context.timing, context.must_end, matched.entries)
+    further = len(wider_matches) - len(matched)
     return FurtherMatches(further, wider_text) if further > 0 else UNSET
 
 

@@ -9,7 +9,7 @@ from common import ids
 from common.formats.entry_parts import ENTRY, PART
 from common.protocol.log_message import MESSAGE_BYTES, Message, canonical
 from common.protocol.requests_and_replies import Read
-from tests.support.bodies import TIME, TIME_NS, chunk, collect, collect_chunks, ship, upload
+from tests.support.bodies import TIME, TIME_NS, chunk, collect, collect_chunks, push, ship, upload
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_with, stored
 
@@ -169,6 +169,24 @@ def test_several_moved_fields_are_told_apart(http, text):
     for query in ("sent=*ada*", "got=*bob*", "Host=*", "msg=*bob*", "-got=*ada*"):
         preview = erase(http, query)
         assert (0, None) == (preview["messages"], preview.get("warning")), query
+    erase(http, "sent=*bob got=*ada")
+    assert [] == stored(http)
+
+
+def test_the_name_of_a_moved_field_may_have_a_colon(http):
+    large = "word " * 14_000
+    send(http, ship({"msg": "request", "Error: db": f"{large}bob", "Error": f"db: {large}ada"}))
+
+    assert 0 == erase(http, '"Error: db"=*ada OR Error=*bob')["messages"]
+    erase(http, '"Error: db"=*bob Error=*ada')
+    assert [] == stored(http)
+
+
+def test_a_moved_field_of_a_record_without_text_is_tested(http):
+    large = "word " * 8_000
+    send(http, push("", metadata={"sent": f"{large}bob", "got": f"{large}ada"}))
+
+    assert 0 == erase(http, "sent=*ada OR got=*bob")["messages"]
     erase(http, "sent=*bob got=*ada")
     assert [] == stored(http)
 
