@@ -2,8 +2,8 @@
 
 Fields that were too large have moved into the text. A note says where they are; see `moved_fields`. Older entries have
 no note, and neither have those that were copied without their hidden fields. There, a line such as `user: ann` may
-begin a field, or be a line of the field before. So such an entry has two *readings*, which differ in all that is
-doubtful. An erasure can be sure of it only if both give the same result.
+begin a field, or be a line of the field before. So such an entry has several *readings*, which end its fields at
+different lines. An erasure takes it only if all of them match, and warns if only some do.
 """
 
 import itertools
@@ -29,7 +29,7 @@ class OriginalRecord(NamedTuple):
 
 
 def readings(parts: Sequence[Message], tested_names: Collection[str]) -> list[OriginalRecord]:
-    """Return the record that some parts were made of, or two readings of it that differ in the tested fields."""
+    """Return the record that some parts were made of, or the readings of it that differ in the tested fields."""
     texts = with_line_ends([part.msg for part in parts])
     if noted := _by_note(parts, texts):
         return [noted]
@@ -39,7 +39,7 @@ def readings(parts: Sequence[Message], tested_names: Collection[str]) -> list[Or
     missing = set(tested_names) - fields.keys()
     if not missing:
         return [OriginalRecord(text, fields)]
-    narrow, wide = _guessed(_moved_text(parts, texts), missing)
+    narrow, likely, wide = _guessed(_moved_text(parts, texts), missing)
 
     # If the text was parsed, its small members are fields. If it has no small ones, that cannot be seen.
     members = dict(moved_fields.fields_in(text)) if any(name.rpartition(".")[2] in text for name in missing) else {}
@@ -47,7 +47,9 @@ def readings(parts: Sequence[Message], tested_names: Collection[str]) -> list[Or
     wide |= left_out
     if not members.keys().isdisjoint(fields):
         narrow |= left_out
-    return [OriginalRecord(text, {**fields, **guess}) for guess in ([narrow] if narrow == wide else [narrow, wide])]
+        likely |= left_out
+    guesses = (guess for guess, _ in itertools.groupby((narrow, likely, wide)))  # without equal ones
+    return [OriginalRecord(text, {**fields, **guess}) for guess in guesses]
 
 
 def _by_note(parts: Sequence[Message], texts: Sequence[str]) -> OriginalRecord | None:
@@ -83,19 +85,29 @@ def _moved_text(parts: Sequence[Message], texts: Sequence[str]) -> str:
     return ""
 
 
-def _guessed(moved_text: str, names: Collection[str]) -> tuple[dict[str, str], dict[str, str]]:
-    """Return two guesses at the fields with some names.
+def _guessed(moved_text: str, names: Collection[str]) -> tuple[dict[str, str], dict[str, str], dict[str, str]]:
+    """Return three guesses at the fields with some names.
 
-    In the first, each line that looks like a field begins one. In the second, a field runs to the end of the text, but
-    a small one is only a line of the field before.
+    In the narrow one, each line that looks like a field begins one. In the likely one, only a large value does, and a
+    small one is a line of the field before. The wide one has the same fields, but each runs to the end of the text.
     """
-    narrow: dict[str, str] = {}
-    wide: dict[str, str] = {}
     labels = list(_LABEL.finditer(moved_text))
     ends = [*(label.start() - 1 for label in labels[1:]), len(moved_text)]
+    narrow: dict[str, str] = {}
+    large_labels = []
+    wide: dict[str, str] = {}
     for label, end in zip(labels, ends, strict=False):
+        value = moved_text[label.end() : end]
+        is_large = not label.start() or text_bytes(value) > SMALL_BYTES
+        if is_large:
+            large_labels.append(label)
         if label[1] in names and label[1] not in wide:
-            value = narrow[label[1]] = moved_text[label.end() : end]
-            if not label.start() or text_bytes(value) > SMALL_BYTES:
+            narrow[label[1]] = value
+            if is_large:
                 wide[label[1]] = moved_text[label.end() :]
-    return narrow, wide
+
+    likely: dict[str, str] = {}
+    for label, following in itertools.zip_longest(large_labels, large_labels[1:]):
+        if label[1] in names:
+            likely.setdefault(label[1], moved_text[label.end() : following.start() - 1 if following else None])
+    return narrow, likely, wide

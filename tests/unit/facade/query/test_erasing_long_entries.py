@@ -201,11 +201,17 @@ def test_a_field_that_only_the_json_text_still_has_is_tested(http):
 
 @pytest.mark.parametrize(
     ("query", "is_erased", "warns"),
-    [("sent=*bob*", True, False), ("got=*ada*", True, False), ("got=*bob*", False, False), ("sent=*ada*", False, True)],
+    [
+        ("sent=*bob*", True, False),
+        ("got=*ada*", True, False),
+        ("got=*bob*", False, False),
+        ("sent=*ada*", False, True),
+        ("sent=*eve", False, True),
+    ],
 )
 def test_moved_fields_without_a_note_are_erased_only_if_certain(system, http, query, is_erased, warns):
     """A facade of the previous release writes no note."""
-    moved = f"sent: {'x ' * 600}bob\ngot: {'x ' * 600}ada"
+    moved = f"sent: {'x ' * 600}bob\nuser: eve\ngot: {'x ' * 600}ada"
     store_parts(system, (0, "1/2", "request"), (1, "2/2", moved), **{ENTRY: "a1"})
 
     assert warns == ("warning" in erase(http, query))
