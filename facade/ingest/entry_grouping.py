@@ -14,7 +14,7 @@ from common.formats.entry_parts import ENTRY, PART, number_of, total_of
 from common.protocol.log_message import Message, fields_of
 from facade.ingest.cooperative_yielding import checkpoint
 
-OPEN_ENTRIES = 20  # A stray part is compared with so many incomplete entries before it.
+OPEN_ENTRIES = 20  # A stray part is compared with at most this many incomplete entries before it.
 
 
 class EntryPart(NamedTuple):

@@ -24,7 +24,7 @@ from facade.ingest.json_decoding import json_in
 from facade.ingest.record_types import DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord
 
 HELD_RECORDS = 10_000  # In an upload, the parts of an entry are found if they lie within so many records.
-WAITING_CHARACTERS = 8_000_000  # A sender holds back at most so much text.
+WAITING_CHARACTERS = 8_000_000  # `send --parse` holds back at most this much text for an unfinished entry.
 
 _LINKS = (PART, ENTRY, MOVED)
 

@@ -26,9 +26,9 @@ from facade.query.client.parallel_scans import DividedScan
 # An entry without a time of its own is dated part by part, and a retry may store some of them much later.
 HASHED_WINDOW_MS = 3_600_000
 UNHASHED_WINDOW_MS = 2_000
-MOST_RUN_PARTS = 4_096  # One request has fewer, so no part of a run has an id that is further away.
-USUAL_RUN_PARTS = 100  # With the default limits, it has fewer than these.
-HASHES_BYTES = 8_000  # One search has hashes of so many bytes, which usually is 500 entries.
+MOST_RUN_PARTS = 4_096  # One request stores fewer parts, so no part of a run has an id that is further away.
+USUAL_RUN_PARTS = 100  # With the default limits, a run has fewer parts than this.
+HASHES_BYTES = 8_000  # limit on the hashes in one search, which is usually 500 entries
 
 IS_PART = And((Contains(PART, ""), Regex(PART, ANY_PART)))  # The first term lets indexes rule out most segments.
 

@@ -11,7 +11,7 @@ from typing import Any
 from .log_record_json import text_of
 
 BATCH_MESSAGES, BATCH_BYTES = 1_000, 1_048_576  # The limits on one request. A server stores this much within a second.
-MOST_GROWTH = 8  # To hold whole entries, a request may be so many times as large, which a server still accepts.
+MOST_GROWTH = 8  # To keep a long entry whole, a request may grow to 8 times these limits, which a server accepts.
 
 Value = str | int | float | bool
 
@@ -134,20 +134,21 @@ class _PartCounts:
     """Counts the parts of long entries in a growing batch. Their order does not matter."""
 
     def __init__(self) -> None:
-        self._lines = 0  # So many of the batch are counted.
-        self._open = 0  # the first parts minus the last parts
-        self._missing = 0  # the totals that the last parts state, minus all parts
+        self._counted_lines = 0
+        self._open_entries = 0  # the first parts minus the last parts
+        self._missing_parts = 0  # the totals that the last parts state, minus all parts
 
     def are_whole_entries(self, batch: list[bytes]) -> bool:
-        for number, total in _PART.findall(b"".join(batch[self._lines :])):
-            self._missing -= 1
+        """Count the lines that the batch has gained, and return True if no entry in it lacks a part."""
+        for number, total in _PART.findall(b"".join(batch[self._counted_lines :])):
+            self._missing_parts -= 1
             if number == b"1":
-                self._open += 1
+                self._open_entries += 1
             if number == total:
-                self._open -= 1
-                self._missing += int(total)
-        self._lines = len(batch)
-        return not self._open and not self._missing
+                self._open_entries -= 1
+                self._missing_parts += int(total)
+        self._counted_lines = len(batch)
+        return not self._open_entries and not self._missing_parts
 
 
 class Lookahead(Iterator[bytes]):
