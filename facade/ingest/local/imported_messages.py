@@ -53,9 +53,10 @@ class ImportMasker:
         for entry in _entries(messages):
             topic = entry[0].topic
             parts = entry
+            neighbour_ids: set[str] = set()
             if topic in self._masked_topics and is_part(entry[0]) and not are_all_parts(entry):
                 parts = self._with_stored_neighbours(client, entry, parts_of)
-            neighbour_ids = {part.id for part in parts} - {part.id for part in entry}
+                neighbour_ids = {part.id for part in parts} - {part.id for part in entry}
             masked = partial(self._masked, parts, neighbour_ids)
             results = masked(())
             is_in_place = len(results) == 1 or results == entry
