@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import unquote
 
+from common.error_tracking.logged_copies import distance_ms
 from common.error_tracking.marks.error_states import Occurrences, Sender
 from common.error_tracking.marks.mark_storage import environment_key
 from common.protocol.log_message import Message, fields_of
@@ -25,6 +26,7 @@ from common.query.stages.extract import Extract
 from common.query.values.value_shapes import shape_of
 
 FOREIGN_TRACES = 5  # If two senders each have this many trace ids and share none, they use different tracers.
+SAME_MOMENT_MS = 1_000  # A program logs and sends a crash within this time. Many logs have only whole seconds.
 
 # Flask and Django log a crash below a heading that names the path of its request.
 _HEADING_FIELD = "threefold.heading"
@@ -159,14 +161,20 @@ def differ(first: str, second: str) -> bool:
     return bool(first and second) and first != second
 
 
-def are_from_different_tracers(traces: set[str], other_traces: set[str]) -> bool:
-    """True if two senders share no id, although both have many, or several and equally many.
+def are_from_different_tracers(reports: Iterable[FailureReport], other_reports: Iterable[FailureReport]) -> bool:
+    """True if two senders share no trace id, although they must have reported some of the same failures.
 
-    A program may log OpenTelemetry's ids while its SDK makes its own. Each failure would then count twice.
+    A program may log OpenTelemetry's ids while its SDK makes its own. Each failure would then count twice. That is
+    assumed if both senders have many ids. If one has few, as after sampling, the other must have several, and a message
+    at the moment of each of those few.
     """
-    fewest = min(len(traces), len(other_traces))
-    has_enough = fewest >= FOREIGN_TRACES or (fewest > 1 and len(traces) == len(other_traces))
-    return has_enough and traces.isdisjoint(other_traces)
+    sides = [{report.trace: report.lines for report in side if report.trace} for side in (reports, other_reports)]
+    fewer, more = sorted(sides, key=len)
+    if not fewer or len(more) == 1 or not fewer.keys().isdisjoint(more):
+        return False
+    return len(fewer) >= FOREIGN_TRACES or all(
+        any(distance_ms(lines, other) <= SAME_MOMENT_MS for other in more.values()) for lines in fewer.values()
+    )
 
 
 def add_routes_of_paths(reports: Collection[FailureReport]) -> None:

@@ -146,8 +146,7 @@ def originals_of_copies(messages: Iterable[Message], *, are_all_copies: bool) ->
     failures = by_sender[Sender.EVENT]
     for sender in (Sender.SDK_LOG, Sender.LINE):
         copies = by_sender[sender]
-        traces = [{report.trace for report in side} - {""} for side in (copies, failures)]
-        heeds_traces = not (are_all_copies or are_from_different_tracers(*traces))
+        heeds_traces = not (are_all_copies or are_from_different_tracers(copies, failures))
         paired = set()
         for copy, original in sorted(itertools.product(copies, failures), key=remoteness):
             if copy.lines.last_id in originals or original in paired:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from common.error_tracking.failure_clues import Clues, FailureReport, are_from_different_tracers, contradict
-from common.error_tracking.logged_copies import WINDOW_MS, runs_of, span_of
+from common.error_tracking.logged_copies import WINDOW_MS, runs_of
 from common.error_tracking.marks.error_states import Occurrences, Sender
 
 _OTHER_PATH = frozenset({"?"})  # stands for the paths of a copy if no original has any of them
@@ -42,24 +42,19 @@ def count_once(reports: Sequence[FailureReport], is_preferred: Callable[[Occurre
     return list(failures.values())
 
 
-def share_limit_values(reports: Sequence[FailureReport], is_covered: Callable[[Occurrences], object]) -> bool:
-    """Give `partner_values` to the rows that certainly report the same failures as rows which a limited mark covers.
-
-    Return False if some rows got none only because they span too much time to tell.
-    """
-    is_decided = True
+def share_limit_values(reports: Sequence[FailureReport], is_covered: Callable[[Occurrences], object]) -> None:
+    """Give `partner_values` to the rows that certainly report the same failures as rows which a limited mark covers."""
     bursts = [burst for burst in _bursts(reports) if burst.pairs]
     # The originals come first, so that the SDK's log gets the collector's name for its host by way of the event.
     for burst in bursts:
         partners = {original: copy for copy, original, _ in burst.pairs}
         links = [(original, copy) for copy, original in burst.links]
-        is_decided &= _take_values(partners, links, burst.spare_originals, (burst.originals, burst.copies), is_covered)
+        _take_values(partners, links, burst.spare_originals, (burst.originals, burst.copies), is_covered)
     for burst in bursts:
         partners = {copy: original for copy, original, _ in burst.pairs}
-        is_decided &= _take_values(
+        _take_values(
             partners, burst.links, burst.spare_copies, (burst.copies, burst.originals), is_covered
         )
-    return is_decided
 
 
 def hosts_that_may_pair(reports: Sequence[FailureReport]) -> set[tuple[str, str]]:
@@ -101,10 +96,8 @@ def _bursts(reports: Sequence[FailureReport]) -> Iterator[_BurstPairing]:
         own = {report: report.lines.messages for report in reports if report.lines.sender is sender}
         if own and failures:
             unpaired = failures | own
-            own_traces = {report.trace for report in own} - {""}
-            other_traces = {report.trace for report in failures} - {""}
-            shared = own_traces & other_traces
-            are_foreign = are_from_different_tracers(own_traces, other_traces)
+            shared = {report.trace for report in own} & {report.trace for report in failures}
+            are_foreign = are_from_different_tracers(own, failures)
 
             by_trace = defaultdict[str, list[FailureReport]](list)
             for report in unpaired:
@@ -161,8 +154,10 @@ def _paired(
         originals = (report for clues in partners for report in burst.originals[clues])
         burst.pairs.extend(_in_order(copies_by_partners[partners], originals, unpaired))
 
+    # A long row does not tell when its messages were written. A lost line and a lost event could cancel out in it.
+    doubtful = {report for report in run if unpaired[report] or report.last_ms - report.first_ms > WINDOW_MS}
     for classes, spare in ((burst.copies, burst.spare_copies), (burst.originals, burst.spare_originals)):
-        spare.update(clues for clues, rows in classes.items() if any(map(unpaired.get, rows)))
+        spare.update(clues for clues, rows in classes.items() if not doubtful.isdisjoint(rows))
     return burst
 
 
@@ -211,10 +206,10 @@ def _take_values(
     spare: set[Clues],
     sides: tuple[_Classes, _Classes],
     is_covered: Callable[[Occurrences], object],
-) -> bool:
+) -> None:
     """Copy the limit values of `partners` to the rows of `sides[0]`, where the pairing is certain.
 
-    Each of the `links` has the clues of that side first. The result is as for `share_limit_values`.
+    Each of the `links` has the clues of that side first.
     """
     own_side, other_side = sides
     # A partner that a spare message could have had as well proves nothing.
@@ -223,19 +218,6 @@ def _take_values(
     unsure_clues = {clues for clues, other in links if other in doubtful}
     unsure = {report for clues in unsure_clues for report in own_side[clues]}
     takers = [report for report in partners if report not in unsure and not is_covered(report.lines)]
-    if not takers:
-        return True
-
-    # A long row does not tell when its messages were written. As in `logged_copies.py`, both sides must then begin and
-    # end together, so that equal numbers are no coincidence.
-    sure_links = [link for link in links if link[0] not in unsure_clues]
-    own_rows = [report for clues in {clues for clues, _ in sure_links} for report in own_side[clues]]
-    other_rows = [report for clues in {other for _, other in sure_links} for report in other_side[clues]]
-    if any(report.last_ms - report.first_ms > WINDOW_MS for report in (*own_rows, *other_rows)):
-        ends = zip(span_of(own_rows), span_of(other_rows), strict=True)
-        if any(abs(own_ms - other_ms) > WINDOW_MS for own_ms, other_ms in ends):
-            return False
-
     for report in takers:
         partner = partners[report].lines
         event = partner if partner.is_sent and not report.lines.is_sent else report.lines.event

@@ -53,7 +53,6 @@ from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.syntax.parser import parse
 
-FEW_MESSAGES = 300  # So few are read in short steps at once.
 # With fewer clues, more lines stay open, but the failures still add up.
 MOST_MESSAGES_BY_TRACE = 20_000  # Each of these may take a row, also because they are read in short steps.
 MOST_MESSAGES_BY_PATH = 100_000  # Each of these may take a row, if the paths have names in them.
@@ -163,45 +162,38 @@ def _read_and_pair(
         request = _narrowed(request, rows)
     size += sum(lines.messages for lines in left_out if lines.scope.service in services)
 
-    sources, steps_ms = yield from _clues_and_steps(rows, size, request, step_ms)
+    sources, length_ms = yield from _clues_and_step(rows, size, request, step_ms)
+    matches = yield from _read_reports(request, kinds, marks.names, sources, length_ms)
+    others = []
+    for part in surroundings:
+        reports = yield from _read_reports(_narrowed(part.request, rows), kinds, marks.names, sources, length_ms)
+        others += _without(reports, matches, length_ms) if part.has_matches else reports
     joins = {(lines.scope, lines.logged_key): lines for lines in rows if lines.logged_key}
-    for length_ms in steps_ms:
-        matches = yield from _read_reports(request, kinds, marks.names, sources, length_ms)
-        others = []
-        for part in surroundings:
-            reports = yield from _read_reports(_narrowed(part.request, rows), kinds, marks.names, sources, length_ms)
-            others += _without(reports, matches, length_ms) if part.has_matches else reports
-        for report in others:
-            if copies := joins.get((report.lines.scope, report.lines.key)):
-                report.lines = _following_like(copies, report.lines)
-        paired, is_decided = yield from _paired(list(_following_as(followed, matches)), others, marks, request)
-        if is_decided:
-            break
-    return paired
+    for report in others:
+        if copies := joins.get((report.lines.scope, report.lines.key)):
+            report.lines = _following_like(copies, report.lines)
+    return (yield from _paired(list(_following_as(followed, matches)), others, marks, request))
 
 
-def _clues_and_steps(
+def _clues_and_step(
     rows: Sequence[Occurrences], size: int, request: Tabulate, step_ms: int
-) -> Reads[tuple[Sequence[str], list[int]]]:
-    """Choose what to group `size` messages by, and the steps of time to try one after another.
+) -> Reads[tuple[Sequence[str], int]]:
+    """Choose the clues and the step of time to group `size` messages by.
 
-    The cost lies in the number of rows, so short steps come first only if they add few.
+    Only short steps tell whether a line was written near an event. They give nearly a row for each message, so a flood
+    is read in the steps of its chart, and then only the clues of its lines can hide them.
     """
     first_ms, last_ms = span_of(rows)
-    long_ms = step_ms or max(trend_step_ms(first_ms, last_ms), WINDOW_MS)
-    short_ms = fine_step_ms(step_ms)
     if size > MOST_MESSAGES_BY_TRACE:
-        return failure_clues.PLACES_AND_PATHS if size <= MOST_MESSAGES_BY_PATH else failure_clues.PLACES, [long_ms]
+        sources = failure_clues.PLACES_AND_PATHS if size <= MOST_MESSAGES_BY_PATH else failure_clues.PLACES
+        return sources, step_ms or max(trend_step_ms(first_ms, last_ms), WINDOW_MS)
 
     # Nearly every event has a trace id of its own, and so would take a row. That is useless unless copies have ids.
     after, before = id_bounds(first_ms - WINDOW_MS, last_ms + WINDOW_MS)
     copies = replace(request, after=after, before=before, search=_COPIES_WITH_TRACES, plan=COUNT_PLAN)
     answer = yield _narrowed(copies, rows)
-    if any(count for (count,) in answer.rows()):
-        return failure_clues.ALL_SOURCES, [short_ms]
-    if size <= FEW_MESSAGES or long_ms <= WINDOW_MS:
-        return failure_clues.PLACES_AND_PATHS, [short_ms]
-    return failure_clues.PLACES_AND_PATHS, [long_ms, short_ms]
+    copies_have_traces = any(count for (count,) in answer.rows())
+    return failure_clues.ALL_SOURCES if copies_have_traces else failure_clues.PLACES_AND_PATHS, fine_step_ms(step_ms)
 
 
 def _own_kinds(rows: Iterable[Occurrences]) -> set[_Error]:
@@ -291,9 +283,8 @@ def _following_like(model: Occurrences, lines: Occurrences) -> Occurrences:
 
 def _paired(
     matches: Sequence[FailureReport], others: Sequence[FailureReport], marks: LimitedMarks, request: Tabulate
-) -> Reads[tuple[list[Occurrences], bool]]:
-    """Return the rows of `matches` with what their pairing tells, and False if shorter steps would tell more."""
-    is_decided = True
+) -> Reads[list[Occurrences]]:
+    """Return the rows of `matches` with what their pairing tells."""
     others_by_error = _by_error(others)
     result: list[Occurrences] = []
     for error, reports in _by_error(matches).items():
@@ -306,12 +297,12 @@ def _paired(
         failure_clues.make_comparable(with_others)
         if "host" in marks.names_for(reports[0].lines):
             yield from join_host_names(with_others, request)
-        is_decided &= share_limit_values(with_others, marks.cover)
+        share_limit_values(with_others, marks.cover)
         failures = count_once(reports, marks.cover)
         terms = terms_for_partners(reports, marks.cover)
         for report, count, term in zip(reports, failures, terms, strict=True):
             result.append(report.lines._replace(failures=count, partner_term=term))
-    return result, is_decided
+    return result
 
 
 def _by_error(reports: Iterable[FailureReport]) -> Mapping[_Error, list[FailureReport]]:

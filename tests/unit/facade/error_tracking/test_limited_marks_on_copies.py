@@ -224,25 +224,41 @@ def test_the_query_of_an_open_row_excludes_the_route_that_is_ignored_and_no_othe
     assert shop.found(row["query"]) == row["messages"] == 2
 
 
-@pytest.mark.parametrize(
-    ("unlogged_s", "lost_s", "expected"), [([], [], [0, 3]), ([0], [], [0, 4]), ([0], [500], [1, 4])]
-)
-def test_long_steps_are_read_again_unless_lines_and_events_end_together(
-    shop, monkeypatch, unlogged_s, lost_s, expected
-):
-    monkeypatch.setattr(limited_lines, "FEW_MESSAGES", 0)
+@pytest.mark.parametrize("is_flood", [False, True])
+def test_a_lost_line_and_a_lost_event_in_one_step_of_the_chart_do_not_cancel_out(shop, monkeypatch, is_flood):
+    if is_flood:
+        monkeypatch.setattr(limited_lines, "MOST_MESSAGES_BY_TRACE", 5)
     step_start_s = -2 * HOUR_S - ids.now_ms() // 1_000 % HOUR_S + 5
     crash(shop, -40 * HOUR_S, "/checkout")
-    for at_s in (300, 900):
-        crash(shop, step_start_s + at_s, "/checkout")
-    for at_s in unlogged_s:
-        crash(shop, step_start_s + at_s, "/checkout", logged=False)
-    for at_s in lost_s:
-        crash(shop, step_start_s + at_s, "/cart/tea", sent=False)
+    crash(shop, step_start_s, "/checkout")
+    crash(shop, step_start_s + 400, "/checkout", logged=False)
+    crash(shop, step_start_s + 800, "/cart/tea", sent=False)
+    crash(shop, step_start_s + 1_200, "/checkout")
     shop.mark("ignored", only=CHECKOUT)
 
-    assert open_and_hidden(shop) == expected
-    assert open_and_hidden(shop, "messages")[0] == len(lost_s)
+    if is_flood:
+        assert open_and_hidden(shop, "messages") == [3, 5]
+    else:
+        assert open_and_hidden(shop) == [1, 4]
+        assert open_and_hidden(shop, "messages") == [1, 7]
+
+
+@pytest.mark.parametrize("events", [1, 2])
+def test_few_events_count_once_with_lines_that_have_the_ids_of_another_tracer(shop, events):
+    for number in range(8):
+        crash(shop, -100 + 5 * number, "/cart/tea" if number % 2 else "/checkout", sent=number < events, clue="other tracer")
+    shop.mark("ignored", only=CHECKOUT)
+
+    assert open_and_hidden(shop) == [7, 1]
+
+
+def test_an_event_at_another_moment_than_all_lines_with_other_ids_is_another_crash(shop):
+    crash(shop, -70, "/checkout", logged=False)
+    for number in range(6):
+        crash(shop, -60 + number, "/cart/tea", sent=False, clue="trace")
+    shop.mark("ignored", only=CHECKOUT)
+
+    assert open_and_hidden(shop) == [6, 1]
 
 
 def test_a_flood_is_paired_without_its_trace_ids(shop, monkeypatch):
