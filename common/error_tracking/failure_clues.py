@@ -60,7 +60,10 @@ class Clues(NamedTuple):
 class FailureReport:
     """A row of one error's messages that have the same clues, and the same trace id if they have one.
 
-    `clues` are adjusted for comparisons. `own_host` and `heading`, the shape of the path in it, stay as they were read.
+    Attributes:
+        clues: these get adjusted for comparisons.
+        own_host: the name of the host as the messages have it.
+        heading: the shape of the path in a line's heading, such as `/cart/*` for `Exception on /cart/7`.
     """
 
     lines: Occurrences

@@ -52,9 +52,7 @@ def share_limit_values(reports: Sequence[FailureReport], is_covered: Callable[[O
         _take_values(partners, links, burst.spare_originals, (burst.originals, burst.copies), is_covered)
     for burst in bursts:
         partners = {copy: original for copy, original, _ in burst.pairs}
-        _take_values(
-            partners, burst.links, burst.spare_copies, (burst.copies, burst.originals), is_covered
-        )
+        _take_values(partners, burst.links, burst.spare_copies, (burst.copies, burst.originals), is_covered)
 
 
 def hosts_that_may_pair(reports: Sequence[FailureReport]) -> set[tuple[str, str]]:

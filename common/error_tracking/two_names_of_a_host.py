@@ -26,12 +26,12 @@ from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.syntax.parser import parse, parse_table
 
-SURROUNDINGS_MS = 3_600_000  # Other containers are looked for so long before and after the error's messages.
-MOST_TIMED_MESSAGES = 20_000  # The times of so many errors are read, the newest first.
-SAMPLED_EVENTS = 25  # So many messages of each SDK's name are compared with the lines of each host.
+SURROUNDINGS_MS = 3_600_000  # Other containers are looked for this long before and after the error's messages.
+MOST_TIMED_MESSAGES = 20_000  # The times of at most this many errors are read, the newest first.
+SAMPLED_EVENTS = 25  # About this many messages of each SDK's name are compared with the lines of each host.
 MOST_COMPARISONS = 2_500  # With more combinations of an SDK's and a collector's name, none is placed.
-PAUSES_IN_USE = 10  # A name counts as in use for so many average pauses before its first event and after its last.
-# The next host's lines must be so much further away than those of the host at which a name is placed.
+PAUSES_IN_USE = 10  # A name counts as in use for this many average pauses before and after its events.
+# A host is ruled out if its distance in time exceeds the nearest host's distance times this factor, plus this margin.
 CLEAR_FACTOR = 4
 CLEAR_MARGIN_MS = 10
 
@@ -46,7 +46,7 @@ _TIMES = encoded_plan(
 
 
 class _ErrorsByHost(NamedTuple):
-    """The last cell of each row of a table, in order, by the name of its host."""
+    """For each name of a host, the sorted times of its errors. From the table `_NAMES`, they are counts instead."""
 
     sent: dict[str, list[int]]
     logged: dict[str, list[int]]

@@ -189,9 +189,10 @@ def _clues_and_step(
         return sources, step_ms or max(trend_step_ms(first_ms, last_ms), WINDOW_MS)
 
     # Nearly every event has a trace id of its own, and so would take a row. That is useless unless copies have ids.
+    # This asks about whole services, because a condition on the kind would parse each stack trace once more.
     after, before = id_bounds(first_ms - WINDOW_MS, last_ms + WINDOW_MS)
-    copies = replace(request, after=after, before=before, search=_COPIES_WITH_TRACES, plan=COUNT_PLAN)
-    answer = yield _narrowed(copies, rows)
+    search = narrowed_search(_COPIES_WITH_TRACES, in_services({lines.scope.service for lines in rows}))
+    answer = yield replace(request, after=after, before=before, search=search, plan=COUNT_PLAN)
     copies_have_traces = any(count for (count,) in answer.rows())
     return failure_clues.ALL_SOURCES if copies_have_traces else failure_clues.PLACES_AND_PATHS, fine_step_ms(step_ms)
 

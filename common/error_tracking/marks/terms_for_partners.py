@@ -37,7 +37,7 @@ def terms_for_partners(reports: Sequence[FailureReport], is_covered: Callable[[O
         needs_term = lines.partner_values and is_covered(lines) and not is_covered(lines._replace(partner_values=()))
         term = ""
         if needs_term and len(distinct) <= MOST_TERMS:
-            term = (open_events if _is_event(report) else open_lines).term_for_other(report)
+            term = (open_events if _is_event(report) else open_lines).term_that_separates(report)
             distinct.add(term)
         terms.append(term)
     return terms
@@ -52,15 +52,17 @@ class _OpenMessages:
         self._headings = sorted({report.heading for report in reports})
         self._path_term = functools.cache(self._find_path_term)
 
-    def term_for_other(self, report: FailureReport) -> str:
+    def term_that_separates(self, report: FailureReport) -> str:
         """Return a term that selects the messages of `report` and none of these, or ""."""
         for names in _CHOICES:
             if names == _PATH:
-                is_open_path = (report.heading,) in self._values(_PATH)
-                for term in filter(None, map(self._path_term, [] if is_open_path else _shapes_of(report))):
-                    return term
+                if (report.heading,) not in self._values(_PATH):
+                    for shape in _shapes_of(report):
+                        if term := self._path_term(shape):
+                            return term
                 continue
             values = _values(report, names)
+            # A clue that is empty may only have been left out of the table, as in a flood.
             may_be_unread = bool(names) and not any(values)
             if not may_be_unread and values not in self._values(names):
                 terms = (value_term(name, value or None) for name, value in zip(names, values, strict=True))

@@ -246,7 +246,13 @@ def test_a_lost_line_and_a_lost_event_in_one_step_of_the_chart_do_not_cancel_out
 @pytest.mark.parametrize("events", [1, 2])
 def test_few_events_count_once_with_lines_that_have_the_ids_of_another_tracer(shop, events):
     for number in range(8):
-        crash(shop, -100 + 5 * number, "/cart/tea" if number % 2 else "/checkout", sent=number < events, clue="other tracer")
+        crash(
+            shop,
+            -100 + 5 * number,
+            "/cart/tea" if number % 2 else "/checkout",
+            sent=number < events,
+            clue="other tracer",
+        )
     shop.mark("ignored", only=CHECKOUT)
 
     assert open_and_hidden(shop) == [7, 1]
