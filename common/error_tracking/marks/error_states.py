@@ -262,16 +262,12 @@ class LimitedMarks:
         used = {mark.only.by for mark in limited if mark.only}
         self.names = [name for name in DIMENSION_OF if name in used]
         index = MarkIndex(limited)
-        self._marks_on = functools.cache(lambda scope, key: list(index.on_kind(scope, classify_record.spelled(key))))
+        self._is_marked = functools.cache(lambda scope, key: bool(index.on_kind(scope, classify_record.spelled(key))))
         self._verdicts = MarkVerdicts(limited)
 
     def concern(self, lines: Occurrences) -> bool:
         """True if one of the marks is on the kind of these lines, so that their `limit_values` are needed."""
-        return bool(self.names and self._marks_on(lines.scope, lines.key))
-
-    def names_for(self, lines: Occurrences) -> set[str]:
-        """Return those of `names` that the marks on the kind of these lines use."""
-        return {mark.only.by for mark in self._marks_on(lines.scope, lines.key) if mark.only}
+        return bool(self.names and self._is_marked(lines.scope, lines.key))
 
     def cover(self, lines: Occurrences) -> bool:
         """True if one of the marks applies to these lines."""

@@ -296,8 +296,7 @@ def _paired(
         for burst in runs_of(with_others, WINDOW_MS):
             failure_clues.add_routes_of_paths(burst)
         failure_clues.make_comparable(with_others)
-        if "host" in marks.names_for(reports[0].lines):
-            yield from join_host_names(with_others, request)
+        yield from join_host_names(with_others, request)
         share_limit_values(with_others, marks.cover)
         failures = count_once(reports, marks.cover)
         terms = terms_for_partners(reports, marks.cover)

@@ -154,6 +154,17 @@ def test_a_line_that_may_be_from_another_container_stays_open(shop, second_conta
     assert still_open + hidden == (8 if second_container == "same error" else 7)
 
 
+def test_a_mark_for_a_route_pairs_no_line_with_the_event_of_another_host(shop):
+    for number in range(6):
+        crash(shop, -100 + 5 * number, "/checkout", node=f"node-{7 + number % 2}")
+    crash(shop, -60, "/checkout", node="node-8", logged=False)
+    crash(shop, -50, "/cart/tea", node="node-7", sent=False)
+    shop.mark("ignored", only=CHECKOUT)
+
+    assert open_and_hidden(shop) == [1, 7]
+    assert not shop.rows("hidden", q="truth=/cart/tea")
+
+
 def test_a_busy_host_is_not_taken_for_the_one_whose_collector_lags(shop):
     for number in range(40):
         shop.log(-60 + number / 10, f"{TRACE}\n    at handle (/app/views.js:9:1)", host="node-8")
