@@ -220,4 +220,3 @@ def _take_values(
         partner = partners[report].lines
         event = partner if partner.is_sent and not report.lines.is_sent else report.lines.event
         report.lines = report.lines._replace(event=event, partner_values=partner.all_limit_values)
-    return True
