@@ -49,7 +49,7 @@ class Source:
         query: the terms that select its lines.
         lines, last_seen, level_share: their number, the time of the newest, and the share that has a level.
         sampled: the number of its newest lines that were read again. If it is 0, the next three are None.
-        time_share: the share of these that is stored with a time of its own.
+        time_share: the estimated share of its lines that is stored with a time of its own.
         format: what reads most of these now; "auto" for the usual rules.
         remedy: None if nothing would read them better.
         older_query, older_command: as in a remedy, for lines that were stored before `format` applied; else "".

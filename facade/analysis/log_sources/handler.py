@@ -2,7 +2,8 @@
 
 A *source* is the lines of one service from one file or container. One table query counts the lines of all sources. The
 newest lines of each listed source are then fetched and parsed again with the current configuration, to find a *remedy*:
-a change of settings that would extract more from them.
+a change of settings that would extract more from them. Once lines have been stored with a new format, the source is
+judged by these, and not by the earlier ones.
 """
 
 import time
@@ -10,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, partial
+from statistics import fmean
 from typing import Annotated, Any, Literal, NamedTuple
 
 import falcon
@@ -21,6 +23,7 @@ from common import ids
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page
+from common.protocol.search import Search
 from common.query.pipelines.pipeline_plans import combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Tabulate, encoded_plan
@@ -41,7 +44,7 @@ from facade.analysis.log_sources.parsing_remedies import (
     has_wrong_boundaries,
     lacking_parts,
 )
-from facade.analysis.log_sources.reparse_sample_lines import SampledLine, sampled_lines
+from facade.analysis.log_sources.reparse_sample_lines import SampledLine, current_formats, sampled_lines
 from facade.analysis.log_sources.sender_remedies import (
     encoding_remedy,
     glob_for_any_date,
@@ -71,6 +74,11 @@ SAMPLE_LINES = 50
 SAMPLES_AT_ONCE = 4
 UNLEVELLED_LINES = 500  # So many of a source's newest lines without a level are searched for an unknown one.
 SAMPLES_S = 20.0  # No further sample is read after this time.
+SPREAD_POINTS = (
+    20  # The share with a time may be estimated at so many points of a source, with equally many lines between.
+)
+POINT_LINES = 10  # So many lines are read at each of them.
+MOSTLY_DATED = 0.9  # If this share of the newest lines has a time, misdated ones cannot have skewed it much.
 SIBLINGS = 10  # A drafted `start` is tried on the samples of this many sources of its service, the largest first.
 USUAL_SHARE = 0.8  # By chance, a format's share of all lines may be this fraction of its share in the sample.
 MOST_ROWS = 10_000  # A row of the table is a source and a stored format.
@@ -96,7 +104,9 @@ class ListedSource(Struct, frozen=True):
     last_seen: Annotated[str, Meta(description="The time of the newest one")]
     level_share: Annotated[_Share, Meta(description="The share of them that is stored with a level")]
     sampled: Annotated[int, Meta(description="Number of its newest records that were read again")]
-    time_share: Annotated[_Share | None, Meta(description="The share of these that is stored with a time of its own")]
+    time_share: Annotated[
+        _Share | None, Meta(description="The estimated share of its records with a time of their own")
+    ]
     format: Annotated[str | None, Meta(description="What reads most of these now; `auto` for the usual rules")]
     remedy: Annotated[Remedy | None, Meta(description="Null if nothing would read the sample better")]
     older_query: Annotated[str, Meta(description="If older lines lack `format`: a query that applies it")]
@@ -131,6 +141,19 @@ class _SourceCounts:
     newest_ms: int = 0
     not_utf8: int = 0
     formats: Counter[str | None] = field(default_factory=Counter)
+
+
+class _Sample(NamedTuple):
+    """Lines of a source, the newest first.
+
+    Attributes:
+        newest: its newest lines.
+        current: those by which it is judged. If lines have been stored with its present format, these are the newest
+            ones that do not predate that format.
+    """
+
+    newest: Sequence[SampledLine] = ()
+    current: Sequence[SampledLine] = ()
 
 
 @suggestions.corrects_errors
@@ -174,23 +197,26 @@ class SourceSurvey:
         if len(uploads) > top:
             notes.append(f"Older source maps that only `threefold source-maps list` shows: {len(uploads) - top}.")
         chosen = _round_robin_by_service(self._counts, top)
-        samples = dict(self._samples(chosen))
+        deadline_s = time.monotonic() + SAMPLES_S
+        samples = dict(self._samples(chosen, deadline_s))
+        time_shares = {key: self._time_share(key, sample, deadline_s) for key, sample in samples.items()}
 
         # List the sources by service, those without one last, and within a service the largest first.
         keys = sorted(chosen, key=lambda key: (not key.service, key.service.lower(), -self._counts[key].lines))
         finder = RemedyFinder(self._catalog)
-        samples_by_service = defaultdict[str, list[list[SampledLine]]](list)
-        for key, lines in samples.items():
-            samples_by_service[key.service].append(lines)
+        samples_by_service = defaultdict[str, list[Sequence[SampledLine]]](list)
+        for key, sample in samples.items():
+            samples_by_service[key.service].append(sample.current)
 
         # Describe each source, and give it to the finder, along with the samples of its service (its siblings).
         listed = []
         for key in keys:
             with self._turns():
                 siblings = samples_by_service[key.service][:SIBLINGS]
-                source = SourceSample(key.service, self._query(key), samples.get(key, ()), siblings)
+                sample = samples.get(key, _Sample())
+                source = SourceSample(key.service, self._query(key), sample.current, siblings)
                 finder.add(source)
-                listed.append(self._describe(key, source))
+                listed.append(self._describe(key, source, sample.newest, time_shares.get(key)))
 
         # Say what the answer lacks.
         if left_out := len(self._counts) - len(keys):
@@ -241,21 +267,79 @@ class SourceSurvey:
                 counts.formats[stored_format] += lines
             return answer.messages
 
-    def _samples(self, keys: Sequence[_SourceKey]) -> Iterator[tuple[_SourceKey, list[SampledLine]]]:
-        """Fetch and parse the newest lines of each source, several at a time, until SAMPLES_S have passed."""
-        deadline_s = time.monotonic() + SAMPLES_S
+    def _samples(self, keys: Sequence[_SourceKey], deadline_s: float) -> Iterator[tuple[_SourceKey, _Sample]]:
+        """Fetch and parse the newest lines of each source, several at a time, until the deadline."""
         for start in range(0, len(keys), SAMPLES_AT_ONCE):
             if time.monotonic() >= deadline_s or self._must_end():
                 return
             group = keys[start : start + SAMPLES_AT_ONCE]
             pages = self._client.scheduler.all(partial(self._newest_messages, key) for key in group)
             for key, messages in zip(group, pages, strict=True):
-                with self._turns():
-                    lines = sampled_lines(messages, self._catalog)
-                self._level_remedies[key] = self._level_remedy(key, lines)
-                yield key, lines
+                newest = self._parsed(messages)
+                sample = _Sample(newest, self._current_lines(key, newest))
+                self._level_remedies[key] = self._level_remedy(key, sample.current)
+                yield key, sample
 
-    def _level_remedy(self, key: _SourceKey, lines: list[SampledLine]) -> Remedy | None:
+    def _parsed(self, messages: Sequence[Message]) -> list[SampledLine]:
+        with self._turns():
+            return sampled_lines(messages, self._catalog)
+
+    def _current_lines(self, key: _SourceKey, newest: list[SampledLine]) -> list[SampledLine]:
+        """Replace those of the newest lines that predate the source's format with lines that were stored with it.
+
+        The earlier lines may seem to be the newest, because they got the time of their arrival.
+        """
+        format_name = _most_common(line.reading.format for line in newest if line.predates_format)
+        if not format_name or not self._counts[key].formats[format_name]:
+            return newest
+        formatted = self._parsed(self._newest_messages(key, f"{FORMAT_FIELD}={quoted(format_name)}"))
+        others = [
+            line for line in newest if not line.predates_format and line.stored_fields.get(FORMAT_FIELD) != format_name
+        ]
+        return sorted([*formatted, *others], key=lambda line: -line.time_ms)[:SAMPLE_LINES]
+
+    def _time_share(self, key: _SourceKey, sample: _Sample, deadline_s: float) -> float | None:
+        """Estimate the share of a source's lines that were stored with the right time of their own.
+
+        Lines without one got the time of their arrival or of their file, so they gather at the end of the source. If
+        there are many among the newest lines, the estimate therefore uses lines from the whole source.
+        """
+        lines = sample.current
+        if not lines:
+            return None
+        in_wrong_zone = misdated_lines(lines)
+        share = (sum(line.was_dated for line in lines) - sum(line.was_dated for line in in_wrong_zone)) / len(lines)
+        # Only live lines show a wrong zone, and only the sample leaves out the lines that predate a format.
+        is_representative = self._counts[key].lines <= len(lines) or in_wrong_zone or lines is not sample.newest
+        if is_representative or share >= MOSTLY_DATED or time.monotonic() >= deadline_s or self._must_end():
+            return share
+
+        # Many programs write no time at all. Their oldest lines show that, which saves the scan of the whole source.
+        if not share:
+            oldest = self._read(key, "", SAMPLE_LINES, self._selection.before, newest_first=False)
+            if not any(line.was_dated for line in self._parsed(oldest[::-1])):
+                return share
+
+        # Each point stands for the same number of lines. In a small source, only the lines nearest to it do.
+        nearest = max(self._counts[key].lines // (2 * SPREAD_POINTS), 1)
+        pages = self._client.scheduler.all(
+            partial(self._newest_messages, key, "", POINT_LINES, time_ms) for time_ms in self._spread_times_ms(key)
+        )
+        shares = [fmean(line.was_dated for line in self._parsed(page)[:nearest]) for page in pages if page]
+        return round(fmean(shares), 2) if shares else share
+
+    def _spread_times_ms(self, key: _SourceKey) -> list[int]:
+        """Divide a source's lines into SPREAD_POINTS equal parts, and return the time of the middle line of each."""
+        query = self._selection
+        newest_ms = self._counts[key].newest_ms
+        # The percentiles of very many values are only within 1 %. That is precise enough for ages, but not for times.
+        percentiles = ", ".join(f"p{100 * (part + 0.5) / SPREAD_POINTS:g}(age)" for part in range(SPREAD_POINTS))
+        plan = encoded_plan(parser.parse_table(f"| math {newest_ms} - @time as age | stats {percentiles}").plan)
+        request = Tabulate(after=query.after, before=query.before, search=self._search(key), plan=plan)
+        with tabulate(self._client, request, self._timing, self._must_end) as answer:
+            return [newest_ms - int(age_ms) for row in answer.rows() for age_ms in row if age_ms is not None]
+
+    def _level_remedy(self, key: _SourceKey, lines: Sequence[SampledLine]) -> Remedy | None:
         """Search all lines of a source that lack a level for an unknown word in its place, and name that word."""
         counts = self._counts[key]
         if not 0 < counts.with_level < counts.lines:
@@ -266,24 +350,30 @@ class SourceSurvey:
             return None
         messages = self._newest_messages(key, terms, UNLEVELLED_LINES)
         with self._turns():
-            return places.remedy(messages, _most_common(line.reading.format for line in lines) or "")
+            formats = current_formats(lines, self._catalog)
+            return places.remedy(messages, formats, _most_common(line.reading.format for line in lines) or "")
 
-    def _newest_messages(self, key: _SourceKey, terms: str = "", limit: int = SAMPLE_LINES) -> Sequence[Message]:
-        """Fetch the newest messages of one source that also match the request's query and further `terms`."""
-        query = self._selection
-
-        # Combine the user's search with the query that selects this source.
-        condition = parser.parse(f"{self._query(key)} {terms}", has_topics=self._terms.has_topics)
-        staged = staged_of(query.search)
-        search = encoded_search(combined([staged if staged.stages else staged.condition, condition]))
-
+    def _newest_messages(
+        self, key: _SourceKey, terms: str = "", limit: int = SAMPLE_LINES, up_to_ms: int | None = None
+    ) -> Sequence[Message]:
+        """Fetch the newest messages of one source, or those up to a time, that also match further `terms`."""
         # Start the scan at the source's newest line, so that it skips all later messages.
-        before = ids.first_id(self._counts[key].newest_ms + 1)
+        before = ids.first_id((self._counts[key].newest_ms if up_to_ms is None else up_to_ms) + 1)
 
-        # The user's own end still applies if it is earlier. `query.before` is "" if there is none.
-        newest = search_params.Query(query.after, min(before, query.before or before), newest_first=True, search=search)
-        with DividedScan(self._client, newest.request(limit), Page, self._timing, wanted=limit) as scan:
+        # The user's own end still applies if it is earlier. It is "" if there is none.
+        return self._read(key, terms, limit, min(before, self._selection.before or before), newest_first=True)
+
+    def _read(self, key: _SourceKey, terms: str, limit: int, before: str, *, newest_first: bool) -> Sequence[Message]:
+        search = self._search(key, terms)
+        query = search_params.Query(self._selection.after, before, newest_first=newest_first, search=search)
+        with DividedScan(self._client, query.request(limit), Page, self._timing, wanted=limit) as scan:
             return paging.fill_page(scan, limit, self._must_end).entries
+
+    def _search(self, key: _SourceKey, terms: str = "") -> Search:
+        """Combine the user's search with the query that selects one source, and with further `terms`."""
+        condition = parser.parse(f"{self._query(key)} {terms}", has_topics=self._terms.has_topics)
+        staged = staged_of(self._selection.search)
+        return encoded_search(combined([staged if staged.stages else staged.condition, condition]))
 
     def _query(self, key: _SourceKey) -> str:
         """Build the query that selects exactly one source, such as `@service=web container=web-1`.
@@ -302,8 +392,10 @@ class SourceSurvey:
                 terms.append(f"-{name}={quoted('/')}*" if name in FILE_FIELDS[1:] else f"-{name}=*")
         return " ".join(terms)
 
-    def _describe(self, key: _SourceKey, source: SourceSample) -> ListedSource:
-        """Build the response's entry for one source from its counts and its sample.
+    def _describe(
+        self, key: _SourceKey, source: SourceSample, newest: Sequence[SampledLine], time_share: float | None
+    ) -> ListedSource:
+        """Build the response's entry for one source from its counts, its sample and its `newest` lines.
 
         Each sampled line is known in two states: `stored_fields` is how it was stored, and `reading` is how today's
         configuration parses its text. If older lines were stored without the format that reads the source now, the
@@ -313,22 +405,20 @@ class SourceSurvey:
         counts = self._counts[key]
         lines = source.lines
 
-        # Find the format that reads the source now, and the sampled lines that it parses.
+        # Find the format that reads the source now, and the newest lines that it parses.
         format_name = _most_common(line.reading.format for line in lines)
-        parsed = [line for line in lines if line.reading.fields.get(FORMAT_FIELD) == format_name]
+        parsed = [line for line in newest if line.reading.fields.get(FORMAT_FIELD) == format_name]
         # If the format's share of all lines is clearly below its share of the sample, older lines lack it. The two
         # shares are cross-multiplied, because the sample may be empty.
-        is_rarer = counts.formats[format_name] * len(lines) < USUAL_SHARE * len(parsed) * counts.lines
-        has_unparsed_history = is_rarer or any(line.stored_fields.get(FORMAT_FIELD) != format_name for line in parsed)
+        is_rarer = counts.formats[format_name] * len(newest) < USUAL_SHARE * len(parsed) * counts.lines
+        has_unparsed_history = is_rarer or any(line.predates_format for line in parsed)
 
         # Find the lines that only reading the file again would repair: their time or their boundaries are wrong.
         misread = [line for line in parsed if line.reading.has_time and not line.was_dated]
         if format_name and parsed and not misread:
-            older = [line for line in lines if FORMAT_FIELD not in line.stored_fields]
+            older = [line for line in newest if FORMAT_FIELD not in line.stored_fields]
             misread = older if has_wrong_boundaries(self._catalog.named(format_name), older) else []
 
-        # Count the lines that were stored with their own time, except those whose time is wrong.
-        dated_count = sum(line.was_dated for line in lines) - sum(line.was_dated for line in misdated_lines(lines))
         return ListedSource(
             service=key.service or None,
             file=key.value if key.field in FILE_FIELDS else None,
@@ -338,7 +428,7 @@ class SourceSurvey:
             last_seen=ids.text_of_ms(counts.newest_ms),
             level_share=counts.with_level / counts.lines,
             sampled=len(lines),
-            time_share=dated_count / len(lines) if lines else None,
+            time_share=time_share,
             format=format_name,
             remedy=zone_remedy(source) or self._service_remedy(key, source) or encoding_remedy(source),
             older_query=format_query(source.query, format_name) if format_name and has_unparsed_history else "",

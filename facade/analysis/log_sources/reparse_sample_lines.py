@@ -5,7 +5,7 @@ does not record where its time came from, so that is inferred from its id, text 
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from common import ids
@@ -66,8 +66,24 @@ class SampledLine(NamedTuple):
     def has_level(self) -> bool:
         return bool(self.level)
 
+    @property
+    def predates_format(self) -> bool:
+        """True if a format reads this line now, but did not when it was stored."""
+        name = self.reading.fields.get(FORMAT_FIELD)
+        return name is not None and self.stored_fields.get(FORMAT_FIELD) != name
+
     def read_by(self, formats: FormatChoice) -> LineReading:
         return read_text(self.text, self.source_fields, formats)
+
+
+def current_formats(lines: Sequence[SampledLine], catalog: FormatCatalog) -> FormatChoice:
+    """Return the formats that would read a source's lines now, given its newest ones."""
+    return FormatChoice(catalog, _named_format([(line.text, line.stored_fields) for line in lines], catalog))
+
+
+def read_again(text: str, fields: Mapping[str, Any], formats: FormatChoice) -> LineReading:
+    """Parse the text of a stored message that has these fields."""
+    return read_text(text[:LINE_CHARACTERS], _source_fields(fields), formats)
 
 
 def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[SampledLine]:
@@ -86,7 +102,8 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
         varying.update(name for name, value in all_fields[-1].items() if value != all_fields[0].get(name))
 
     # Count how many lines share each time. A time that many lines share is unlikely to be their own.
-    formats = FormatChoice(catalog, _named_format(messages, all_fields, catalog))
+    texts = (message.msg for message in messages)
+    formats = FormatChoice(catalog, _named_format(zip(texts, all_fields, strict=True), catalog))
     lines_per_ms = Counter(ids.time_ms(message.id) for message in messages)
     lines_per_ns = Counter(ids.time_ns(message.id) for message in messages)
     dated_ids = ids.with_record_times([message.id for message in messages])
@@ -95,7 +112,7 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
     for message, fields in zip(messages, all_fields, strict=True):
         # Parse the line as the current configuration would.
         text = message.msg[:LINE_CHARACTERS]
-        source_fields = {name: value for name, value in fields.items() if name in NAMING_MEMBERS}
+        source_fields = _source_fields(fields)
         reading = read_text(text, source_fields, formats)
         stored_level = level_of(text, fields)
         time_ms = ids.time_ms(message.id)
@@ -127,6 +144,10 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
     return lines
 
 
+def _source_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if name in NAMING_MEMBERS}
+
+
 def _future_shift(line: SampledLine, formats: FormatChoice) -> ZoneShift | None:
     """Return the time zone error that explains why a line's timestamp was in the future, or None.
 
@@ -154,13 +175,13 @@ def _is_same_but_for_zone(first_ns: int, second_ns: int, tolerance_ns: int = SAM
 
 
 def _named_format(
-    messages: Sequence[Message], all_fields: Sequence[Mapping[str, Any]], catalog: FormatCatalog
+    texts_and_fields: Iterable[tuple[str, Mapping[str, Any]]], catalog: FormatCatalog
 ) -> CompiledFormat | None:
     """Infer the format that the sender has chosen, as with `--format`, from the newest line that has a format.
 
     Returns None if that format was guessed or is unknown, or if the service's configured format fits the line.
     """
-    for message, fields in zip(messages, all_fields, strict=True):
+    for text, fields in texts_and_fields:
         if FORMAT_FIELD not in fields:
             continue
         name = as_text(fields[FORMAT_FIELD])
@@ -171,6 +192,6 @@ def _named_format(
 
         # A format that is configured for the service and fits the line is what would read it now.
         of_service = FormatChoice(catalog).of_fields(fields)
-        is_replaced = of_service and of_service.fit(unwrapped(message.msg)[0], Timestamps())
+        is_replaced = of_service and of_service.fit(unwrapped(text)[0], Timestamps())
         return None if is_replaced else catalog.named(name)
     return None

@@ -16,8 +16,9 @@ from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
 from common.query.levels.log_level_from_fields import NAMES, is_usual, spelling
 from facade.analysis.log_sources.parsing_remedies import EXAMPLE_CHARACTERS, Remedy, toml_string
-from facade.analysis.log_sources.reparse_sample_lines import SampledLine
+from facade.analysis.log_sources.reparse_sample_lines import SampledLine, read_again
 from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.parsing.format_choice import FormatChoice
 
 PLACES = 3  # A source's lines may have several layouts. The most frequent ones are searched.
 NAMED_WORDS = 5
@@ -49,14 +50,18 @@ class LevelPlaces:
         terms = [f'msg~"{place}"' for place in self._places]
         return f"-level=* ({' OR '.join(terms)})" if terms else ""
 
-    def remedy(self, messages: Iterable[Message], format_name: str) -> Remedy | None:
-        """Return the advice that names the unknown words in some messages that `query` has selected, if any."""
+    def remedy(self, messages: Iterable[Message], formats: FormatChoice, format_name: str) -> Remedy | None:
+        """Return the advice that names the unknown words in some messages that `query` has selected, if any.
+
+        A message to which today's `formats` give a level was merely stored before them, so it does not count.
+        """
         words = Counter[str]()
         example = example_place = ""
         for message in messages:
             checkpoint()
             word, place = self._word_in(message)
-            if word.isalpha() and word not in _NO_LEVELS:
+            may_be_level = word.isalpha() and word not in _NO_LEVELS
+            if may_be_level and not read_again(message.msg, fields_of(message.fields), formats).level:
                 words[word] += 1
                 if not example:
                     example, example_place = without_colours(message.msg).partition("\n")[0], place

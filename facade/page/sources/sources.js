@@ -2,7 +2,7 @@
 // on how to parse a source better.
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { isLocked, jsonOf } from "../requests.js";
-import { html, Navigation, Table, useTitle } from "../elements.js";
+import { Badge, html, Navigation, Table, useTitle } from "../elements.js";
 import { moment, number, visible } from "../format.js";
 import { noteRemedies } from "./remedy-notice.js";
 import { Range } from "../search/time-range.js";
@@ -39,7 +39,8 @@ function linkTo(q, { topic, range, from, to }) {
   return `./?${new URLSearchParams(parameters.filter(([, value]) => value))}`;
 }
 
-function remedyCell({ remedy, lacks }, index) {
+function remedyCell({ remedy, lacks, sampled }, index) {
+  if (!sampled) return html`<${Badge} status="suspect" text="not checked" />`;
   if (!remedy) return lacks?.length ? `none found for ${lacks.join(" and ")}` : "–";
   return html`<a href=${`#source-${index}`}>${remedy.kind}</a>${remedy.is_important ? "" : " (optional)"}`;
 }

@@ -103,7 +103,7 @@ def _cells(source: Source) -> list[str]:
         escaped(source.format or "-"),
         _percent(source.level_share),
         _percent(source.time_share),
-        source.remedy.kind if source.remedy else "-",
+        source.remedy.kind if source.remedy else "-" if source.sampled else "unchecked",
     ]
 
 

@@ -5,6 +5,8 @@ from urllib.parse import urljoin
 
 import pytest
 
+from tests.support.clusters import another_facade
+from tests.support.filtering import collect_body
 from tests.support.page import CHROMIUM, assert_accessible_and_fits, errors_of, expect, post, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
@@ -66,3 +68,29 @@ def test_advice_shows_code_without_its_backticks(strict_page, module_host):
     advice = strict_page.locator(".remedy > p").first
     expect(advice.locator("code")).not_to_have_count(0)
     expect(advice).not_to_contain_text("`")
+
+
+def test_a_mended_log_needs_no_remedy_and_a_source_that_was_not_sampled_says_so(strict_page, module_host, tmp_path):
+    def jobs(numbers):
+        lines = [f"<20251104-08{n // 60:02}{n % 60:02}> ~{('info', 'error')[n % 2]}~ job {n} done" for n in numbers]
+        return "".join(f"{line}\n" for line in lines)
+
+    def send(address, text):
+        body = collect_body(text.encode(), fields={"collector.service": "jobs", "log.file.path": "/jobs.log"})
+        assert strict_page.request.post(f"http://{address}/v1/collect", data=body).ok
+
+    send(module_host.settings.facade.address, jobs(range(80)))
+    listing = strict_page.request.get(url(module_host, "/v1/sources", q="@service=jobs")).json()
+    cells = strict_page.locator("tbody td")
+    with another_facade(module_host, tmp_path, more=f"\n{listing['sources'][0]['remedy']['config']}") as address:
+        send(address, jobs(range(80, 160)))
+        strict_page.goto(f"http://{address}/sources?q=@service=jobs")
+        expect(cells).to_contain_text(["160", "jobs", "50%", "100%"])
+        expect(cells.last.get_by_role("link")).to_have_count(0)
+        expect(strict_page.locator(".remedy")).to_contain_text("Older lines are stored without the format jobs")
+
+        listing["sources"][0] |= {"sampled": 0, "time_share": None, "format": None, "remedy": None, "lacks": []}
+        strict_page.route("**/v1/sources*", lambda route: route.fulfill(json=listing))
+        strict_page.reload()
+        expect(cells.last).to_have_text("not checked")
+        strict_page.goto("about:blank")  # The page must not report that this facade stops.

@@ -239,3 +239,32 @@ def test_a_layout_that_could_swap_day_and_month_always_has_a_warning(http, line)
 
     assert "Check the order" in source["remedy"]["advice"]
     assert "[storage]" not in source["remedy"]["config"]
+
+
+def job_lines(numbers, words=("info", "error", "warning")):
+    return [f"<20251104-08{n // 60:02}{n % 60:02}> ~{words[n % len(words)]}~ job {n} step done" for n in numbers]
+
+
+def test_a_mended_log_is_not_judged_by_the_lines_before_its_format(system, http):
+    """The earlier lines got the time of their arrival, so they are still the newest."""
+    collect(http, "jobs", job_lines(range(80)))
+    mended = restarted(system, listed(http)[0]["remedy"]["config"])
+    collect(mended, "jobs", job_lines(range(80, 100)))
+
+    (source,) = listed(mended)
+
+    assert (None, [], 1) == (source["remedy"], source["lacks"], source["time_share"])
+    assert "--again" in source["older_command"]
+
+    collect(mended, "jobs", job_lines([100], words=["doomed"]))
+    advice = listed(mended)[0]["remedy"]["advice"]
+    assert "doomed" in advice
+    assert "warning" not in advice
+
+
+@pytest.mark.parametrize(("dated", "undated"), [(340, 60), (60, 340), (51, 9)])
+def test_misdated_lines_do_not_skew_the_share_with_a_time(http, dated, undated):
+    lines = [f"2025-11-04 08:{n // 60:02}:{n % 60:02} INFO paid" for n in range(dated)]
+    collect(http, "shop", [*lines, *(f"INFO call {n} has ended" for n in range(undated))])
+
+    assert pytest.approx(dated / (dated + undated), abs=0.05) == listed(http)[0]["time_share"]
