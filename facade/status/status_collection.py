@@ -334,6 +334,11 @@ class StatusCollector:
         if (verdict.safe or verdict.one_copy) and has_settled:
             self._quiet_until_s += QUIET_S
 
+        # A node that is down no longer says which member it has started, while the others may still see that member.
+        starters = {member.address: member.node for member in self.last.hazelcast.members} if self.last else {}
+        silent = {node.address for node in nodes} - reports.keys()
+        silent_starters = {member: node for member, node in starters.items() if node in silent}
+
         # A node that copies the files of a peer has no engine yet, and reports no topics.
         opened = {address: report for address, report in reports.items() if report.engine}
         self.topics = topics.combined(opened)
@@ -390,7 +395,7 @@ class StatusCollector:
             logging_nodes=nodes,
             topics=topics.statuses(self.topics) or msgspec.UNSET,
             log=backup_status.log_status(self.topics, reports, self._now_ms()) or msgspec.UNSET,
-            hazelcast=_hazelcast_status(reports, self._members),
+            hazelcast=_hazelcast_status(reports, self._members, silent_starters),
             traffic=self.request_rate.last(),
             warnings=[*map(str, warnings)],
             events=[],
@@ -626,10 +631,13 @@ def _health_fields(answer: TimedReply[LookupResult]) -> dict[str, Any]:
     }
 
 
-def _hazelcast_status(reports: Mapping[str, Report], configured: Sequence[str]) -> HazelcastStatus:
+def _hazelcast_status(
+    reports: Mapping[str, Report], configured: Sequence[str], silent_starters: Mapping[str, str]
+) -> HazelcastStatus:
     """Build the status of the Hazelcast map from the logging nodes' reports, which are keyed by address.
 
-    `configured` has the addresses of the members that should exist.
+    `configured` has the addresses of the members that should exist. `silent_starters` has, by the address of a member,
+    the node that has started it and does not answer now.
     """
     feeders = [address for address, report in reports.items() if report.map]
     # The feeder, the node that copies messages into the map, has the latest counts. Without one, ask all nodes.
@@ -649,7 +657,7 @@ def _hazelcast_status(reports: Mapping[str, Report], configured: Sequence[str]) 
     return HazelcastStatus(
         partitions=max(partition_counts, default=0),
         entries=known_entries,
-        members=_member_statuses(reports, configured) if shows_members else [],
+        members=_member_statuses(reports, configured, silent_starters) if shows_members else [],
         messages=messages,
         feeder=next(iter(feeders), ""),
         summary=summary,
@@ -663,7 +671,9 @@ def _messages_in_default_topic(report: Report) -> int:
     return report.messages
 
 
-def _member_statuses(reports: Mapping[str, Report], configured: Sequence[str]) -> list[MemberStatus]:
+def _member_statuses(
+    reports: Mapping[str, Report], configured: Sequence[str], silent_starters: Mapping[str, str]
+) -> list[MemberStatus]:
     """Build the status of each configured Hazelcast member, and then of any other that a logging node sees."""
     seen = {member.address: member for report in reports.values() for member in report.members}
     # After a split, each side has its own partition table. So prefer what a member's own node says about it.
@@ -673,7 +683,7 @@ def _member_statuses(reports: Mapping[str, Report], configured: Sequence[str]) -
                 seen[member.address] = member
 
     # Index the reports: which node runs each member, how many entries each member has, and what each node sees.
-    node_by_member: dict[str, str] = {}
+    node_by_member = dict(silent_starters)
     entries_by_uuid: dict[str, int] = {}
     visible_by_node: dict[str, set[str]] = {}
     for node, report in reports.items():
@@ -698,7 +708,7 @@ def _member_statuses(reports: Mapping[str, Report], configured: Sequence[str]) -
                 node=node,
                 partitions=member.partitions,
                 seen_by=[observer for observer, visible in visible_by_node.items() if address in visible],
-                entries=entries_by_uuid.get(member.uuid),
+                entries=None if address in silent_starters else entries_by_uuid.get(member.uuid),
             )
         )
     return statuses

@@ -164,11 +164,11 @@ class FeederSupervisor:
 
         # Only the size of the whole map is measured (`held`, or -1 before the first count). So each member's number is
         # scaled by how full the map is: at 900 of 1,000 expected entries, each gets 90 %.
-        actual_entries = max(feeder.held, 0)
+        counted_members = self._client.addresses() if feeder.held >= 0 else ()
         expected_entries = max(len(feeder.hot_set), 1)
         shares = tuple(
-            (member_id, messages_by_member[member_id] * actual_entries // expected_entries)
-            for member_id in self._client.addresses()
+            (member_id, messages_by_member[member_id] * feeder.held // expected_entries)
+            for member_id in counted_members
         )
         last_complete_s = max(self._complete_s, feeder.complete_s)
         return MapReport(shares=shares, unverified_s=self._loop.time() - last_complete_s)

@@ -13,9 +13,11 @@ function reported(node, text) {
   return node.version ? text : "unknown";
 }
 
-function memberStatus(member, nodeCount) {
+/** A member usually dies with the node that has started it, but the other nodes notice that only after some seconds. */
+function memberStatus(member, livingNodes) {
   if (!member.seen_by.length) return "down";
-  return member.seen_by.length === nodeCount ? "up" : "suspect";
+  const hasLostNode = member.node && !livingNodes.some(({ address }) => address === member.node);
+  return member.seen_by.length === livingNodes.length && !hasLostNode ? "up" : "suspect";
 }
 
 function State({ node }) {
@@ -97,7 +99,7 @@ export function Topics({ view }) {
 export function Members({ view }) {
   const { summary, members } = view.hazelcast;
   if (!members.length) return null;
-  const nodes = view.logging_nodes.filter((node) => node.status !== "down").length;
+  const nodes = view.logging_nodes.filter((node) => node.status !== "down");
   return html`<section class="minor">
     <h2>Hazelcast members</h2>
     <p>${summary || "The size of the map is not known yet."}</p>
@@ -108,7 +110,7 @@ export function Members({ view }) {
           member.address,
           html`<${Badge} status=${memberStatus(member, nodes)} />`,
           member.entries === null ? "unknown" : number(member.entries),
-          `${member.seen_by.length} of ${nodes} nodes`,
+          `${member.seen_by.length} of ${nodes.length} nodes`,
           member.node || "unknown",
         ],
       }))} />

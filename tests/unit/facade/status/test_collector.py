@@ -410,6 +410,20 @@ def test_the_counts_of_the_map_come_from_its_feeder_and_a_member_is_described_by
     assert [[*NODES[:2]], [NODES[1]], []] == [member.seen_by for member in hazelcast.members]
 
 
+def test_a_member_keeps_its_node_after_that_has_died(cluster):
+    members = tuple(HazelcastMember(f"uuid{number}", f"m:{number}", 15) for number in (1, 2))
+    feeding = MapReport(shares=(("uuid1", 7), ("uuid2", 0)), unverified_s=0.0)
+    cluster.reports[NODES[0]] = replica_report(own_member="m:1", members=members, map=feeding)
+    cluster.reports[NODES[1]] = replica_report(own_member="m:2", members=members)
+    cluster.collector.status()
+    del cluster.reports[NODES[1]]
+
+    first, second, _ = cluster.collector.collect().hazelcast.members
+
+    assert (NODES[0], 7) == (first.node, first.entries)
+    assert (NODES[1], None) == (second.node, second.entries)
+
+
 def test_a_busy_node_keeps_its_last_health_and_a_dead_one_does_not(cluster):
     cluster.healths[NODES[0]] = Health(0, free_bytes=10**12)
     cluster.collector.collect()
