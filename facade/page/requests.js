@@ -178,13 +178,24 @@ export function decoded(text) {
   return JSON.parse(text.replace(STRING_OR_NUMBER, (token, digits) => (digits ? `:"${digits}"` : token)));
 }
 
-/** Send a request and return its successful response; throws Refused with the message of the problem document. */
+/**
+ * Send a request and return its successful response; throws Refused with the message of the problem document.
+ * A timeout or a lost connection is described in plain words, also if it interrupts the response's `text` or `json`.
+ */
 export async function ask(url, options) {
+  function explain(error) {
+    const hasTimedOut = options?.signal?.reason?.name === "TimeoutError"; // A body may report that as an abort.
+    throw hasTimedOut || ["TypeError", "TimeoutError"].includes(error.name) ? new Error(NO_ANSWER) : error;
+  }
   const sentMs = Date.now();
   const answer = await fetch(url, options).catch(async (error) => {
     if (error.name === "TypeError") await requireSignIn(); // a redirect to another site fails like a lost connection
-    throw ["TypeError", "TimeoutError"].includes(error.name) ? new Error(NO_ANSWER) : error;
+    explain(error);
   });
+  for (const method of ["text", "json"]) {
+    const read = answer[method];
+    answer[method] = () => read.call(answer).catch(explain);
+  }
   noteClock(answer, sentMs);
   noteCompleteness(url, answer);
   if (suggestsSignOut(answer)) await requireSignIn();

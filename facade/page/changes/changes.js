@@ -6,6 +6,7 @@ import { HiddenRows, MarkActions, useMarking, useMarksById } from "../errors/mar
 import { Title } from "../log/patterns.js";
 import { iso } from "../chart/default-range.js";
 import { Value } from "../log/highlighted-text.js";
+import { Stale } from "../stale.js";
 
 const FALLS = ["fell", "stopped"];
 const BEFORE_FALL_MS = 3e5; // The messages of a fall begin at least this long before it.
@@ -16,10 +17,11 @@ export function Changes({ view, report, hint, onChoose, children }) {
   const marking = useMarking(reload);
   return html`<div class="changes" aria-busy=${!answer && !error}>
     ${children}
+    <${Stale} reason=${answer && error?.message} />
     ${hint && html`<p class="notice hint">${visible(hint)}</p>`}
     <${HiddenRows} count=${answer?.hidden ?? 0} noun="ignored change" isShown=${showsIgnored} onToggle=${toggleIgnored} marking=${marking} />
     ${answer && html`<${Report} view=${view} marking=${marking} answer=${answer} onChoose=${(finding) => onChoose(messagesOf(finding, answer))} />`}
-    ${error && html`<p class="end wrong" role="alert">${visible(error.message)} <button type="button" onClick=${reload}>Try again</button></p>`}
+    ${error && !answer && html`<p class="end wrong" role="alert">${visible(error.message)} <button type="button" onClick=${reload}>Try again</button></p>`}
     ${!answer && !error && html`<p class="end" role="status">Looking for changes …</p>`}
   </div>`;
 }

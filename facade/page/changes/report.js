@@ -34,7 +34,10 @@ export async function watchReport(view, signal, onResult, isVisible = () => !doc
   }
 }
 
-/** The `answer` or `error` for a view, and `reload`. An answer stays when it is no longer wanted, for the chart's marks. */
+/**
+ * The `answer` or `error` for a view, and `reload`. An answer outlasts the error of an outage. It also stays when it is
+ * no longer wanted, for the chart's marks.
+ */
 export function useReport(view, isWanted = true) {
   const [last, setLast] = useState({});
   const [round, setRound] = useState(0);
@@ -43,7 +46,10 @@ export function useReport(view, isWanted = true) {
     if (!isWanted || !isSearchable(view)) return undefined;
     const stopped = new AbortController();
     watchReport({ ...view, ignored: showsIgnored && "show" }, stopped.signal, (result) =>
-      setLast({ result, view, round }),
+      setLast((earlier) => {
+        const keepsAnswer = result.error && !isFinal(result.error) && earlier.view === view && earlier.round === round;
+        return { result: { ...(keepsAnswer && earlier.result), ...result }, view, round };
+      }),
     );
     return () => stopped.abort();
   }, [view, isWanted, round]);

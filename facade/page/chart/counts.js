@@ -1,5 +1,5 @@
 // Counts the messages of a view by level and time step, for the chart. Times are milliseconds since 1970.
-import { jsonOf, serverNow } from "../requests.js";
+import { isFinal, jsonOf, serverNow } from "../requests.js";
 import { durationMs } from "../durations.js";
 import { timeOf, zone } from "../format.js";
 import { LEVELS, NO_LEVEL } from "./level-legend.js";
@@ -12,6 +12,8 @@ const BARS = 100; // limit of the automatic step; a live chart grows to twice as
 const MOST_BARS = 1500; // limit of a step that the user chooses: a day in minutes fits
 const SHORTEST_MS = 3e5; // of a chart without a chosen range
 const RECOUNT_MS = 500; // shortest pause between two counts
+const RETRY_MS = 2000; // shortest pause after a later range could not be counted
+const BEHIND = 100; // If so many messages wait for the next count, the page says that it is catching up.
 const REST = 5; // the pause is at least so many times as long as the last count took
 const REMEMBERED = 50000; // ids of new messages, which a stream may repeat after a failover
 const SHORTEST_STEP_MS = 1000; // that /v1/counts takes
@@ -81,6 +83,8 @@ export class Counts {
     this.staleFrom = Infinity; // the time from which the server has to count again
     this.laterView = null; // which is to take the place of `view`
     this.successor = null; // the Counts of that view, while they are counted
+    this.uncounted = 0; // messages that have arrived, and that only the next count includes
+    this.outage = ""; // why the numbers are still those of an earlier range
     this.isCounting = false;
     this.progress = 0; // from 0 to 1
     this.done = false;
@@ -95,6 +99,17 @@ export class Counts {
 
   stop() {
     this.stopped.abort();
+  }
+
+  /** Count again, because many messages were stored that will not arrive. */
+  catchUp() {
+    this.uncounted += BEHIND;
+    if (this.done) this.laterView ??= this.successor?.view ?? this.view;
+    this.start();
+  }
+
+  get isBehind() {
+    return this.uncounted >= BEHIND;
   }
 
   /** Count a later range of the same search. The old numbers stay until the new ones are complete. */
@@ -121,15 +136,21 @@ export class Counts {
       const time = Date.parse(message.time);
       if (this.error || this.seen.has(message.id) || message.time < this.view.from) continue;
       if (!this.scale) this.early.push(message);
-      else if (this.before.size && !isNear(time, this.scale.from)) this.recount(time);
-      else if (!this.scale.covers(time)) this.start();
-      else if (time < this.until) this.recount(time);
+      else if (this.before.size && !isNear(time, this.scale.from)) this.countLater(time);
+      else if (!this.scale.covers(time)) this.countLater(-Infinity);
+      else if (time < this.until) this.countLater(time);
       else {
         this.seen.add(message.id);
         this.latest = Math.max(this.latest, time);
         add(this.streamed, this.scale.beginOf(time), message.level ?? NO_LEVEL, 1);
       }
     }
+  }
+
+  /** Leave a message that has arrived to the server, which counts again from a time on. */
+  countLater(time) {
+    this.uncounted += 1;
+    this.recount(time);
   }
 
   /** The number of messages of a level, or of all. */
@@ -170,15 +191,17 @@ export class Counts {
     this.isCounting = true;
     while (this.staleFrom < Infinity && !this.stopped.signal.aborted) {
       const [from, began] = [this.staleFrom, performance.now()];
+      const included = this.uncounted;
       this.staleFrom = Infinity;
       try {
         await (this.laterView ? this.countLaterView() : this.countFrom(from));
       } catch (error) {
         this.error = error.message;
       }
+      if (!this.outage) this.uncounted -= included;
       this.done = !this.error;
       this.changed();
-      const pause = this.error ? RECOUNT_MS : Math.max(RECOUNT_MS, REST * costMs(began));
+      const pause = this.error ? RECOUNT_MS : Math.max(this.outage ? RETRY_MS : RECOUNT_MS, REST * costMs(began));
       await new Promise((resume) => setTimeout(resume, pause));
     }
     this.isCounting = false;
@@ -190,15 +213,26 @@ export class Counts {
     await this.count(this.done ? Math.max(this.scale.beginOf(time), this.scale.from) : this.scale.from);
   }
 
-  /** Count `laterView` out of sight, and then take over its numbers. */
+  /** Count `laterView` out of sight, and then take over its numbers. During an outage, keep ours and try again. */
   async countLaterView() {
     // As the successor seems to be counting, it only notes the recounts that it needs, and leaves them to our loop.
     const successor = Object.assign(new Counts(this.laterView, () => {}), { stopped: this.stopped, isCounting: true });
     Object.assign(this, { successor, laterView: null });
-    await successor.countFrom(-Infinity).finally(() => {
-      const staleFrom = Math.min(this.staleFrom, successor.staleFrom);
-      Object.assign(this, successor, { changed: this.changed, laterView: this.laterView, staleFrom });
+    const failure = await successor.countFrom(-Infinity).catch((error) => error);
+    if (failure && this.done && !isFinal(failure)) {
+      this.laterView ??= successor.view;
+      Object.assign(this, { successor: null, staleFrom: -Infinity, outage: failure.message });
+      return;
+    }
+    const { changed, laterView, uncounted } = this;
+    const staleFrom = Math.min(this.staleFrom, successor.staleFrom);
+    Object.assign(this, successor, {
+      changed,
+      laterView,
+      staleFrom,
+      uncounted: Math.max(uncounted, successor.uncounted),
     });
+    if (failure) throw failure;
   }
 
   /** Forget all counts and choose the scale. Without a range, it covers the recent matches up to now. */

@@ -11,6 +11,7 @@ import { chartedStep, measureOf } from "../table/timeline.js";
 import { errorsSearch, errorsUrl } from "../errors/errors.js";
 import { useAnswer } from "../log/refresh.js";
 import { outlined, plainOutline } from "../search/query-outline.js";
+import { Stale } from "../stale.js";
 
 const ROWS = 5;
 
@@ -32,7 +33,8 @@ function useCounts(view) {
 export function MarkedChart({ view, display, changes, onRange }) {
   const counts = useCounts(view);
   const { answer } = useFields(counts);
-  return html`<${Graph} counts=${counts} fields=${answer?.fields} changes=${changes} display=${display} onRange=${onRange} />`;
+  return html`<${Stale} reason=${counts.outage} />
+    <${Graph} counts=${counts} fields=${answer?.fields} changes=${changes} display=${display} onRange=${onRange} />`;
 }
 
 /** The view of the errors that the Errors view groups, without any table of its query. */
@@ -56,6 +58,7 @@ export function Tile({ view, display: saved, onRange }) {
   const counts = useCounts(useMemo(() => (saved.errors ? errorsOf(view, saved.environment) : view), [view]));
   const table = useTable(counts);
   return html`<div class="tile-result">
+    <${Stale} reason=${counts.outage} />
     ${table && html`<${TableView} counts=${counts} table=${table} display=${display} go=${go} limit=${ROWS} />`}
     ${display.errors && html`<${OpenErrors} counts=${counts} />`}
     ${!table && !display.errors && !display.of && html`<${Numbers} names=${["messages"]} values=${[counts.done ? counts.total() : null]} />`}

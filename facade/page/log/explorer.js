@@ -50,21 +50,24 @@ function useMessages(view) {
     if (feed.loaded) counts.start();
   }, [counts, feed.loaded, Math.max(feed.connections, 1)]);
   useLayoutEffect(() => {
+    if (feed.skips) counts.catchUp();
+  }, [counts, feed.skips]);
+  useLayoutEffect(() => {
     if (!feed.connected) return undefined; // without the stream, empty steps would not mean silence
     const timer = setInterval(() => counts.tick(), TICK_MS);
     return () => clearInterval(timer);
   }, [counts, feed.connected]);
   useLayoutEffect(() => {
-    if (!view.range || !(feed.live ? feed.connected : feed.loaded)) return undefined;
+    if (!view.range || !feed.connected) return undefined;
     function advance() {
       const later = upToDate(view);
       counts.advance(later);
-      if (feed.live) feed.advance(later.from);
+      feed.advance(later.from);
     }
     const pauseMs = Math.min(Math.max(ADVANCE.share * durationMs(view.range), ADVANCE.leastMs), ADVANCE.mostMs);
     const timer = setInterval(advance, pauseMs);
     return () => clearInterval(timer);
-  }, [counts, feed.connected, feed.loaded]);
+  }, [counts, feed.connected]);
   return [feed, counts];
 }
 
@@ -226,19 +229,20 @@ function Results({ topics, feed, counts, display, hasOffer, top, go, runTyped })
 }
 
 /** The class and the text of the Live button. */
-function liveLabel(feed, outage) {
+function liveLabel(feed, counts, outage) {
   if (!feed.live) return ["", "Go live"];
   if (feed.view.error || feed.view.outline.error || (feed.refused && !feed.connected)) return ["", "Not live"];
   if (!feed.connected) return ["warn", feed.reconnecting || feed.error ? "Not connected" : "Connecting"];
   if (outage) return ["warn", "Not live"];
   if (feed.paused || feed.held) return ["warn", feed.waiting ? `${number(feed.waiting)} new` : "Paused"];
+  if (feed.isBehind || feed.missed || counts.isBehind) return ["warn", "Catching up"];
   return ["good", "Live"];
 }
 
 /** Says whether new messages are shown, and changes it. */
-function Live({ feed, outage, onTurn }) {
+function Live({ feed, counts, outage, onTurn }) {
   const waits = feed.paused || feed.held;
-  const [kind, text] = liveLabel(feed, outage);
+  const [kind, text] = liveLabel(feed, counts, outage);
   const title = !feed.live || waits ? "Show new messages as they arrive" : "Pause: new messages are only counted";
   return html`<button type="button" class="live ${kind}" title=${title} aria-keyshortcuts="p" onClick=${onTurn}>${text}</button>`;
 }
@@ -296,7 +300,7 @@ export function Explorer({ state }) {
     syntax.current.showModal();
   }
   function turn() {
-    if (!feed.live) return go({ oldestFirst: false, ...((view.to || view.id) && { range: "" }) });
+    if (!feed.live) return go({ oldestFirst: false, range: "" });
     if (!feed.paused && !feed.held) return feed.pause(true);
     feed.pause(false);
     return top.current?.();
@@ -334,7 +338,7 @@ export function Explorer({ state }) {
       <${TopicSelector} topics=${topics} topic=${view.topic} onTopic=${(topic) => go({ topic })} />
       <${SearchBox} view=${view} topics=${topics} position=${mistake.position} input=${input} onHelp=${showSyntax} onSearch=${search} />
       <${Range} view=${view} onRange=${go} />
-      ${!display.errors && html`<${Live} feed=${feed} outage=${outage} onTurn=${turn} />`}
+      ${!display.errors && html`<${Live} feed=${feed} counts=${counts} outage=${outage} onTurn=${turn} />`}
       <${SavedButton} />
       ${mayEdit() && html`<${AlertButton} view=${view} display=${display} />`}
       ${state}
@@ -351,7 +355,7 @@ export function Explorer({ state }) {
       </div>
     </header>
     <main class="log">
-      <${Stale} reason=${feed.loaded && !feed.locked && (feed.outage || outage)} />
+      <${Stale} reason=${feed.loaded && !feed.locked && (feed.outage || outage || counts.outage)} />
       <${Firing} />
       <${SourcesPointer} />
       ${feed.truncated && html`<p class="notice" role="alert">Retention removed some messages before this page could show them.</p>`}

@@ -1,6 +1,6 @@
 // Loads the messages of a view: the first page, further pages on scrolling, and new messages as they arrive.
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { decoded, follow, isFinal, isLocked, jsonOf } from "../requests.js";
+import { decoded, follow, isFinal, isLocked, jsonOf, serverNow } from "../requests.js";
 import { useRedraw } from "../elements.js";
 import { isSearchable } from "../search/query-outline.js";
 import { Pages } from "./page-cache.js";
@@ -13,7 +13,9 @@ const AUTO_SEARCH_MS = 30000; // of a search that finds nothing; then the user h
 const RETRY_MS = 2000; // after the stream ended, or messages could not be read
 const FLUSH_MS = 200; // from a new message until it is shown, so that a burst is drawn at once
 const WAITING = 6000; // new messages that are kept until they are shown; after more, the newest ones are read again
-const LIVE = 5000; // messages in the list while new ones come in at its top
+const LIVE = 5000; // messages that the list keeps below the user's place while new ones come in
+const BURST = 500; // After so many new messages, the feed checks whether its stream keeps up with the log.
+const CHECK_MS = 1000; // shortest pause between two such checks
 
 /** The next higher UUID. */
 function successor(id) {
@@ -43,7 +45,7 @@ export function useFeed(view, onArrived) {
 
 /**
  * view: `search` is the query, `levels` those that are shown (all if there are none), `from` and `to`
- * bounds in RFC 3339 ("" for none). With `id`, the messages around that one. With `oldestFirst`, it is not live.
+ * bounds in RFC 3339 ("" for none). With `id`, the messages around that one. Without that and `to`, it is live.
  * changed: called after each change of the attributes.
  * onArrived: called with new messages.
  * pages: those of the view before, which are shown until the first answer.
@@ -60,13 +62,19 @@ class Feed {
     this.pages = pages;
     this.below = null;
     this.above = null;
-    this.live = !view.id && !view.to && !view.oldestFirst;
+    this.live = !view.id && !view.to;
     this.order = view.oldestFirst ? "asc" : "desc";
     this.position = ""; // from which the stream continues
     this.truncated = false; // retention has overtaken the position
     this.connected = false;
     this.outage = ""; // why no new messages can be read
     this.connections = 0; // so far
+    this.skips = 0; // how often the stream has begun anew at the end of the log, and so left messages out
+    this.isBehind = false; // more than a page of messages lies between the position and the end of the log
+    this.unchecked = 0; // messages that have arrived since the last check of that
+    this.isChecking = false;
+    this.row = 0; // the first one that the user sees
+    this.readMs = 0; // when the server last said that it has no newer message
     this.paused = false; // by the user
     this.held = false; // because the user reads
     this.loading = false;
@@ -81,6 +89,7 @@ class Feed {
     this.arrived = []; // not shown yet
     this.waiting = 0;
     this.missed = false; // some of those that wait are not kept
+    this.oldestWaiting = null; // the lowest id of those that wait; "" if it is unknown
     this.idle = 0; // since when a search has found nothing
     this.stopped = new AbortController();
   }
@@ -112,6 +121,7 @@ class Feed {
 
   stop() {
     this.stopped.abort();
+    this.stream?.abort();
     for (const timer of [this.reconnecting, this.retrying, this.flushing]) clearTimeout(timer);
   }
 
@@ -139,7 +149,10 @@ class Feed {
   }
 
   async page(params) {
+    const askedMs = serverNow();
     const page = await this.read(urlOf("messages", this.view, { limit: PAGE, from: this.from, ...params }));
+    const reachesNewest = params.order === "asc" && !params.to && !page.next;
+    if (reachesNewest) this.readMs = askedMs;
     this.hint = page.hint ?? this.hint;
     this.hintIfEmpty = page.hint_if_empty ?? this.hintIfEmpty;
     if (!page.next && !page.messages.length && !this.pages.count) this.hint ||= this.hintIfEmpty;
@@ -187,6 +200,12 @@ class Feed {
     this.flush(); // what arrived meanwhile had to wait for the new cursor
   }
 
+  /** Load the newer messages above a linked one, also those that were stored after the list had reached the newest. */
+  newer() {
+    this.above ??= { after: this.pages.first?.id ?? this.view.id };
+    return this.more("above", true);
+  }
+
   /** True if a search has found nothing for so long that it continues only when the user asks. */
   get needsConfirmation() {
     return this.idle > 0 && Date.now() - this.idle > AUTO_SEARCH_MS;
@@ -194,6 +213,7 @@ class Feed {
 
   /** Reload the evicted pages near a row. */
   async see(row) {
+    this.row = row;
     for (const page of this.pages.near(row)) {
       if (page.reading) continue;
       page.reading = true;
@@ -223,7 +243,9 @@ class Feed {
 
   /** Follow the log from the position until the feed is stopped. */
   async connect() {
-    const { signal } = this.stopped;
+    if (this.stopped.signal.aborted) return;
+    this.stream = new AbortController();
+    const { signal } = this.stream;
     const onOpen = () => {
       if (this.connected) return; // a renewed stream is not an interruption
       this.connected = true;
@@ -231,16 +253,19 @@ class Feed {
       this.connections += 1;
       this.changed();
     };
-    const onPage = (page) => this.arrive(page);
+    const onPage = (page) => signal.aborted || this.arrive(page);
     try {
       if (!this.position) {
         await this.locate();
+        if (this.position) this.skips += 1;
         this.missed = true;
+        this.oldestWaiting = "";
         this.flush();
       }
       for (let isWanted = Boolean(this.position); isWanted; )
         isWanted = await follow(annotated(this.urlAt(this.position)), signal, { onOpen, onPage });
     } catch (error) {
+      if (signal.aborted) return;
       if (isFinal(error)) {
         this.connected = false;
         await this.load(() => Promise.reject(error));
@@ -257,11 +282,40 @@ class Feed {
     this.reconnecting = setTimeout(() => this.connect(), RETRY_MS);
   }
 
+  /**
+   * Check whether the stream lags behind the log, as it does during an import, until it no longer does. A stream that
+   * lags begins anew at the end of the log, unless the user would lose their place in the list.
+   */
+  async keepUp() {
+    if (this.isChecking) return;
+    this.isChecking = true;
+    const { signal } = this.stopped;
+    while ((this.unchecked >= BURST || this.isBehind) && !signal.aborted) {
+      if (this.position) {
+        this.unchecked = 0;
+        const rest = await jsonOf(`${this.urlAt(this.position)}&limit=${PAGE}`, { signal }).catch(() => ({}));
+        if (signal.aborted) return;
+        this.isBehind = Boolean(rest.more); // The stream itself reports a failure.
+        const isReading = this.paused || this.held || (this.view.oldestFirst && this.row > 0);
+        if (this.isBehind && this.connected && !isReading) {
+          this.stream.abort();
+          this.position = "";
+          this.connect();
+        }
+        this.changed();
+      }
+      await new Promise((resume) => setTimeout(resume, CHECK_MS));
+    }
+    this.isChecking = false;
+  }
+
   /** Queue the messages of a stream event for display, except those that the list already has. */
   arrive({ messages, next, truncated }) {
     if (this.stopped.signal.aborted) return;
     this.position = next || this.position;
     this.truncated ||= Boolean(truncated);
+    this.unchecked += messages.length;
+    if (this.unchecked >= BURST) this.keepUp();
     const inRange = messages.filter(({ time }) => time >= this.from);
     if (!inRange.length && !truncated) return;
     this.onArrived(inRange);
@@ -269,6 +323,7 @@ class Feed {
     const unknown = inRange.filter(({ id }) => this.pages.indexOf(id) < 0);
     this.arrived.push(...unknown);
     this.waiting += unknown.length;
+    for (const { id } of unknown) if (this.oldestWaiting === null || id < this.oldestWaiting) this.oldestWaiting = id;
     if (this.arrived.length > WAITING) {
       this.arrived = [];
       this.missed = true;
@@ -281,19 +336,30 @@ class Feed {
     this.flushing = undefined;
     const mayChange = !this.paused && !this.held && !this.loading;
     if ((this.waiting || this.missed) && mayChange) {
-      if (this.missed) {
-        this.replace();
+      if (!this.missed) {
+        this.insertArrived();
+      } else if (this.view.oldestFirst && this.pages.last?.id < this.oldestWaiting) {
+        this.below = { after: this.pages.last.id }; // All of them belong below the list, so the user keeps their place.
+        this.missed = false;
       } else {
-        if (!this.pages.count) this.hint = ""; // it explained why nothing matched
-        const cursor = this.below?.after ?? ""; // what is older still, such as an import, comes with its page
-        this.pages.insert(this.arrived.filter(({ id }) => id >= cursor));
-        if (this.pages.shorten(LIVE)) this.below = { after: this.pages.oldest.id };
+        this.replace();
       }
       this.arrived = [];
       this.waiting = 0;
+      this.oldestWaiting = null;
     }
-    if (mayChange && this.live && this.pages.dropBefore(this.from)) this.below = null;
+    const hasDropped = mayChange && this.live && this.pages.dropBefore(this.from);
+    if (hasDropped && !this.view.oldestFirst) this.below = null;
     this.changed();
+  }
+
+  /** Put the queued messages into the list. Those that belong below its loaded part come with their page. */
+  insertArrived() {
+    const { pages } = this;
+    if (!pages.count) this.hint = ""; // it explained why nothing matched
+    if (pages.isEndEvicted) this.below ??= { after: pages.last.id };
+    pages.insert(this.arrived.filter(({ id }) => !this.below || !pages.precedes(this.below.after, id)));
+    if (pages.shorten(this.row + LIVE)) this.below = { after: pages.last.id };
   }
 
   /** Move the start of the range. The messages before it leave the list, unless the user is reading. */
@@ -307,7 +373,7 @@ class Feed {
     this.missed = false;
     const before = this.pages;
     await this.load(() => this.first());
-    this.missed ||= this.pages === before;
+    if (this.pages === before) Object.assign(this, { missed: true, oldestWaiting: "" });
     if (!this.stopped.signal.aborted)
       this.flushing ??= setTimeout(() => this.flush(), this.error ? RETRY_MS : FLUSH_MS);
   }

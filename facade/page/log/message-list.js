@@ -1,7 +1,7 @@
 // The list of messages. Only the rows that can be seen are in the document.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { html } from "../elements.js";
-import { dayOf, moment, timeOf, visible } from "../format.js";
+import { clock, dayOf, moment, number, timeOf, visible } from "../format.js";
 import { useKeys } from "./keyboard-shortcuts.js";
 import { Heights } from "./row-layout.js";
 import { Line, fieldsAndMembersOf, fieldsOf } from "./message-row.js";
@@ -58,8 +58,9 @@ function Headings({ columns, onColumn }) {
 }
 
 /** What stands below the last message. */
-function End({ feed, onAnyTime }) {
-  const { search, levels, from, oldestFirst } = feed.view;
+function End({ feed, onAnyTime, onResume }) {
+  const { search, levels, to, oldestFirst } = feed.view;
+  const { from, waiting } = feed;
   const [further, towards] = oldestFirst ? ["newer", "up to"] : ["older", "back to"];
   const isSearch = search || levels.length > 0;
   if (feed.error)
@@ -70,16 +71,24 @@ function End({ feed, onAnyTime }) {
   if (feed.below || !feed.loaded) {
     return html`<p>${isSearch ? "Searching" : "Loading"} …${isSearch && feed.below ? ` ${towards} ${moment(timeOf(feed.below.after))}` : ""}</p>`;
   }
-  if (oldestFirst && feed.pages.count)
-    return html`<p>No newer message ${isSearch ? "found" : "was stored"}${from || feed.view.to ? " in this range" : ""}.</p>`;
+  const endsAtNewest = oldestFirst || !feed.pages.count;
+  if (endsAtNewest && waiting && (feed.paused || feed.held))
+    return html`<p><button type="button" onClick=${onResume}>Show ${number(waiting)} new ${waiting === 1 ? "message" : "messages"}</button></p>`;
+  if (endsAtNewest && (feed.missed || feed.isBehind)) return html`<p>Catching up …</p>`;
+  if (oldestFirst && feed.pages.count) {
+    if (feed.outage) return html`<p>Newer messages cannot be read now.</p>`;
+    const mayHaveGrown = Date.parse(to) > feed.readMs; // A range with an end is read only once.
+    return html`<p>No newer message ${isSearch ? "found" : "was stored"}${from || to ? " in this range" : ""}${mayHaveGrown ? ` as of ${clock(feed.readMs)}` : ""}.</p>`;
+  }
   const what = feed.pages.count ? "No older message" : "No message";
+  // A screen reader must not announce each move of a range's start.
   if (from)
-    return html`<p>${what} ${isSearch ? "found " : ""}since ${moment(from)}. <button type="button" onClick=${onAnyTime}>${isSearch ? "Search" : "Show"} any time</button></p>`;
+    return html`<p>${what} ${isSearch ? "found " : ""}since <span aria-live="off">${moment(from)}</span>. <button type="button" onClick=${onAnyTime}>${isSearch ? "Search" : "Show"} any time</button></p>`;
   return html`<p>${isSearch ? `${what} found.` : "This is the start of the log."}</p>`;
 }
 
 /**
- * `top` is a reference through which the caller scrolls to the first message. Nothing moves while it `isCovered`.
+ * `top` is a reference through which the caller shows the new messages. Nothing moves while it `isCovered`.
  * `actions` has onTerm(term, exclude), onEverywhere(field), and optionally onColumn(name), onContext(message), onAnyTime().
  */
 export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, actions }) {
@@ -92,6 +101,7 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
   const anchor = useRef(null); // the first row that is seen, which stays where it is when others come above it
   const focus = useRef(false); // the current line gets the focus when it is drawn
   const { pages } = feed;
+  const { oldestFirst } = feed.view;
   const heights = useMemo(() => new Heights(), [pages, wraps, seen.row]);
   const layout = heights.layout(pages, seen.row, open);
   const first = Math.min(layout.rowAt(seen.top), Math.max(pages.size - 1, 0));
@@ -127,7 +137,7 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
     const drawn = isResized ? heights.layout(pages, seen.row, open) : layout;
     const at = anchor.current?.pages === pages ? pages.indexOf(anchor.current.id) : -1;
     let shift = 0;
-    if (at >= 0 && (feed.held || !feed.live)) {
+    if (at >= 0 && (feed.held || !feed.live || (oldestFirst && scrolled > 0))) {
       shift = layout.top(at) - anchor.current.top;
       // Rows that turn out higher must not push the anchor away, unless the user has jumped elsewhere.
       const staysNear = shift !== 0 || (at < end && scrolled > 0);
@@ -139,7 +149,8 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
     anchor.current = row ? { pages, id: row.id, top: drawn.top(pages.indexOf(row.id)) } : null;
     if (isResized || shift) measure();
   });
-  useLayoutEffect(() => feed.hold(isCovered || Boolean(open) || seen.top > READING * seen.row)); // at once: the next key depends on it
+  const hasLeftNewest = !oldestFirst && seen.top > READING * seen.row; // New messages at the end move no row.
+  useLayoutEffect(() => feed.hold(isCovered || Boolean(open) || hasLeftNewest)); // at once: the next key depends on it
   useEffect(() => {
     if (end + NEAR >= pages.size) feed.more("below");
     feed.see(first);
@@ -161,9 +172,13 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
   top.current = () => {
     if (!box.current) return; // the patterns have taken the place of the list
     setOpen("");
-    box.current.scrollTop = 0;
+    if (!oldestFirst) box.current.scrollTop = 0;
     feed.hold(false);
   };
+  function resume() {
+    feed.pause(false);
+    top.current();
+  }
 
   function show(row) {
     const [above, below] = [layout.top(row), layout.top(row + 1)];
@@ -223,10 +238,10 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
       ${
         feed.view.id &&
         html`<p class="newer">
-        ${feed.above ? html`<button type="button" onClick=${() => feed.more("above", true)}>Newer messages</button>` : feed.loaded && "No newer message."}
+        ${feed.loaded && html`<button type="button" onClick=${() => feed.newer()}>${feed.above ? "Newer messages" : `No newer message as of ${clock(feed.readMs)}. Check again`}</button>`}
       </p>`
       }
-      <ol onToggleCapture=${measure} aria-label="Messages, the ${feed.view.oldestFirst ? "oldest" : "newest"} first" style=${{ paddingTop: `${layout.top(begin)}px`, paddingBottom: `${layout.top(pages.size) - layout.top(end)}px` }}>
+      <ol onToggleCapture=${measure} aria-label="Messages, the ${oldestFirst ? "oldest" : "newest"} first" style=${{ paddingTop: `${layout.top(begin)}px`, paddingBottom: `${layout.top(pages.size) - layout.top(end)}px` }}>
         ${rows.map((row, at) => {
           if (!row) return html`<li key=${begin + at} class="row">…</li>`;
           if (row.day) return html`<li key=${row.id} class="row heading">${row.day}</li>`;
@@ -235,7 +250,7 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
         })}
       </ol>
       <div class="end" role="status">
-        <${End} feed=${feed} onAnyTime=${onAnyTime} />
+        <${End} feed=${feed} onAnyTime=${onAnyTime} onResume=${resume} />
       </div>
     </div>
   </div>`;

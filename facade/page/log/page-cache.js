@@ -5,18 +5,7 @@ import { dayOf } from "../format.js";
 const SIZE = 1000; // messages of a page, after which new ones begin another
 const NEAR = 4; // pages on both sides of what is seen that keep their messages
 
-/** Merge messages without duplicates, the newest first. Usually `added` is ascending and newer than the rest. */
-function merged(messages, added) {
-  const [known, first] = [new Set(), messages[0]?.id ?? ""];
-  const isNewer = added.every(({ id }, at) => id > (at ? added[at - 1].id : first));
-  if (isNewer) return [...added].reverse().concat(messages);
-  return [...added, ...messages]
-    .sort((a, b) => (a.id < b.id ? 1 : -1))
-    .filter(({ id }) => !known.has(id) && known.add(id));
-}
-
 export class Pages {
-  /** Only a list that has the newest message first can `insert`. */
   constructor(messages = [], oldestFirst = false) {
     this.oldestFirst = oldestFirst;
     this.list = [];
@@ -24,12 +13,32 @@ export class Pages {
     this.append(messages);
   }
 
-  get newest() {
+  get first() {
     return this.list[0]?.first;
   }
 
-  get oldest() {
+  get last() {
     return this.list.at(-1)?.last;
+  }
+
+  get isEndEvicted() {
+    return this.list.at(-1)?.messages === null;
+  }
+
+  /** True if the message with one id stands above the message with another. */
+  precedes(id, otherId) {
+    return this.oldestFirst ? id < otherId : id > otherId;
+  }
+
+  /** Merge messages in the list's order, without duplicates. Usually `added` is ascending and newer than the rest. */
+  merged(messages, added) {
+    const newestId = messages.at(this.oldestFirst ? -1 : 0)?.id ?? "";
+    const isNewer = added.every(({ id }, at) => id > (at ? added[at - 1].id : newestId));
+    if (isNewer) return this.oldestFirst ? messages.concat(added) : [...added].reverse().concat(messages);
+    const known = new Set();
+    return [...added, ...messages]
+      .sort((a, b) => (this.precedes(a.id, b.id) ? -1 : 1))
+      .filter(({ id }) => !known.has(id) && known.add(id));
   }
 
   get count() {
@@ -57,12 +66,12 @@ export class Pages {
 
   /** Add messages, most of them new, wherever they belong; one that is known already changes nothing. */
   insert(messages) {
-    // A forgotten page is read again only down to its last message, so older messages need a page of their own.
-    const oldestPlace = this.list.at(-1)?.messages ? this.list.length - 1 : this.list.length;
+    // A forgotten page is read again only down to its last message, so those below it need a page of their own.
+    const lastPlace = this.list.at(-1)?.messages ? this.list.length - 1 : this.list.length;
     const places = new Map();
     for (const message of messages) {
-      const found = this.list.findIndex((page) => message.id >= page.last.id);
-      const place = found < 0 ? oldestPlace : found;
+      const found = this.list.findIndex((page) => !this.precedes(page.last.id, message.id));
+      const place = found < 0 ? lastPlace : found;
       if (!places.has(place)) places.set(place, []);
       places.get(place).push(message);
     }
@@ -70,9 +79,9 @@ export class Pages {
       // from the end: places stay valid
       const page = this.list[place];
       const isForgotten = page && !page.messages; // it is read again anyway, but only up to its first message
-      const all = merged(
+      const all = this.merged(
         (!isForgotten && page?.messages) || [],
-        isForgotten ? added.filter(({ id }) => id > page.first.id) : added,
+        isForgotten ? added.filter(({ id }) => this.precedes(id, page.first.id)) : added,
       );
       if (!all.length) continue;
       const parts = [];
@@ -82,7 +91,7 @@ export class Pages {
     this.lay();
   }
 
-  /** Drop the oldest pages beyond `most` messages. Return true if any was dropped. */
+  /** Drop the pages beyond the first `most` messages. Return true if any was dropped. */
   shorten(most) {
     let count = 0;
     const lastKept = this.list.findIndex((page) => {
@@ -95,12 +104,13 @@ export class Pages {
     return true;
   }
 
-  /** Drop the messages before a time from a list that has the newest first. Return true if it had any. */
+  /** Drop the messages before a time. Return true if there were any. */
   dropBefore(time) {
-    if (!(this.oldest?.time < time)) return false;
-    this.list = this.list.filter(({ first }) => first.time >= time);
-    const kept = this.list.at(-1)?.messages?.filter((message) => message.time >= time);
-    if (kept) this.list.splice(-1, 1, this.page(kept));
+    if (!(this.first?.time < time || this.last?.time < time)) return false;
+    this.list = this.list.filter(({ first, last }) => first.time >= time || last.time >= time);
+    const oldestPlace = this.oldestFirst ? 0 : -1;
+    const kept = this.list.at(oldestPlace)?.messages?.filter((message) => message.time >= time);
+    if (kept) this.list.splice(oldestPlace, 1, ...(kept.length ? [this.page(kept)] : []));
     this.lay();
     return true;
   }
@@ -141,9 +151,7 @@ export class Pages {
 
   /** The place of a message, -1 if it is not here. */
   indexOf(id) {
-    const page = this.list.find(({ first, last }) =>
-      this.oldestFirst ? id >= first.id && id <= last.id : id <= first.id && id >= last.id,
-    );
+    const page = this.list.find(({ first, last }) => !this.precedes(id, first.id) && !this.precedes(last.id, id));
     const place = page?.rows?.findIndex((row) => row.id === id) ?? -1;
     return place < 0 ? -1 : page.top + place;
   }

@@ -39,8 +39,7 @@ function Pinned({ search, time: { range, from, to, chartsAll }, now, onRange }) 
 }
 
 function Tiles({ saved: { searches, error }, time, now, onRange }) {
-  if (error) return null;
-  if (!searches) return html`<p>Loading …</p>`;
+  if (!searches) return !error && html`<p>Loading …</p>`;
   const pinned = searches.filter((search) => search.pinned);
   if (!pinned.length)
     return html`<p class="unpinned">Nothing is pinned yet. <a href="./">Search the messages</a>, choose Saved, and pin the search.</p>`;
@@ -71,11 +70,11 @@ function Sections(properties) {
   return html`<${Tiles} ...${properties} /><${ChangedLately} ...${properties} />`;
 }
 
-/** The time of the last refresh. A hidden tab refreshes when it is shown again. */
+/** The time of the last refresh, and a function that refreshes now. A hidden tab refreshes when it is shown again. */
 function useRefreshTime(view) {
   const [tick, setTick] = useState(0);
+  const refresh = () => document.hidden || setTick((last) => last + 1);
   useEffect(() => {
-    const refresh = () => document.hidden || setTick((last) => last + 1);
     const timer = setInterval(refresh, REFRESH_MS);
     document.addEventListener("visibilitychange", refresh);
     return () => {
@@ -83,18 +82,20 @@ function useRefreshTime(view) {
       document.removeEventListener("visibilitychange", refresh);
     };
   }, [view]);
-  return useMemo(Date.now, [view, tick]);
+  return [useMemo(Date.now, [view, tick]), refresh];
 }
 
 export function Overview() {
   useMemo(() => history.replaceState(null, "", location.search || `?range=${FIRST_RANGE}`), []);
   const [time, , go] = useView();
   const { range, from, to } = time;
-  const now = useRefreshTime(time);
+  const [now, refresh] = useRefreshTime(time);
   const saved = useSearches(now);
   const failure = useOutage() || saved.error?.message;
   // "Any time" needs a parameter, because a URL without any means FIRST_RANGE.
   const choose = (next) => go({ ...next, chartsAll: !next.range && !next.from });
+  // Choosing the range again empties all tiles, so it is done only if the server is there to fill them.
+  const reload = () => saved.reload().then(() => choose({ range, from, to }), refresh);
   useTitle("Overview");
   return html`
     <header><${Navigation} current="Overview" /><${ClusterState} /><${Account} /></header>
@@ -104,7 +105,7 @@ export function Overview() {
         <h1>Overview</h1>
         <small>${failure ? "Trying again" : `Updated ${clock(now)},`} every ${REFRESH_MS / 1000} s</small>
         <${Range} view=${time} onRange=${choose} />
-        <button type="button" onClick=${() => choose({ range, from, to })}>Refresh</button>
+        <button type="button" onClick=${reload}>Refresh</button>
       </div>
       <${Stale} reason=${failure} />
       ${time.error ? html`<p class="wrong" role="alert">${time.error}</p>` : html`<${Sections} key=${time} saved=${saved} time=${time} now=${now} onRange=${choose} />`}

@@ -1,6 +1,6 @@
 // Saved searches: the requests to /v1/searches, and the conversion between a search and the page's URL.
 import { useEffect, useState } from "preact/hooks";
-import { jsonOf } from "../requests.js";
+import { isFinal, jsonOf } from "../requests.js";
 import { ABSENT, write } from "../writes.js";
 
 const TIME = ["range", "from", "to", "id", "step"]; // the parameters of a URL that choose the time
@@ -16,7 +16,7 @@ export function saveSearch({ name, query, topic, view, pinned, etag = ABSENT }) 
   return write("PUT", pathOf(name), { body: { query, topic, view, pinned }, seen: [etag] });
 }
 
-/** `searches` by name, or `error`, read whenever `round` changes; `reload` reads them again. */
+/** `searches` by name, read whenever `round` changes; `reload` reads them again. They outlast the `error` of an outage. */
 export function useSearches(round) {
   const [state, setState] = useState({});
   async function reload() {
@@ -25,7 +25,7 @@ export function useSearches(round) {
     setState({ searches });
   }
   useEffect(() => {
-    reload().catch((error) => setState({ error }));
+    reload().catch((error) => setState((last) => ({ ...(!isFinal(error) && last), error })));
   }, [round]);
   return { ...state, reload };
 }

@@ -261,7 +261,7 @@ def test_a_numeric_field_has_a_distribution_whose_ranges_filter(strict_page, log
 
 
 def test_columns_and_the_order_are_in_the_url(strict_page, log):
-    """Oldest first reads on beyond its first page, and is not live."""
+    """Oldest first reads on beyond its first page."""
     post(log, *({"msg": f"ordered {at}", "fields": {"seat": f"s{at}", "row": at // 10}} for at in range(150)))
     strict_page.goto(url(log, q="ordered seat=*", range="15m"))
     line_of(strict_page, "ordered 149").click()
@@ -274,7 +274,7 @@ def test_columns_and_the_order_are_in_the_url(strict_page, log):
     expect(texts(strict_page).last).to_have_text("ordered 149")
     strict_page.get_by_role("button", name="Remove the column seat").click()
     expect(strict_page.locator(".cell")).to_have_count(0)
-    live(strict_page).click()
+    strict_page.get_by_role("checkbox", name="Oldest first").uncheck()
     expect(texts(strict_page).first).to_have_text("ordered 149")
 
 

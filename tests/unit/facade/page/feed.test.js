@@ -78,9 +78,9 @@ test("the stream starts at the position before the first page, and has no time r
   assert.equal(requests[2].from, undefined);
 });
 
-test("a view with an end, a linked message or the oldest message first is not live", async () => {
+test("a view with an end or a linked message is not live", async () => {
   serve(answerFrom(messagesAt(1, 2)));
-  for (const changes of [{ to: timeAt(9) }, { id: messageAt(1).id }, { oldestFirst: true }]) {
+  for (const changes of [{ to: timeAt(9) }, { id: messageAt(1).id }]) {
     assert.equal((await started(changes)).live, false);
   }
 });
@@ -93,6 +93,33 @@ test("new messages take their places, without repeated ones and those before the
 
   assert.deepEqual(listed(feed.pages), [5, 4, 3, 2, 1]);
   assert.equal(feed.position, "later");
+});
+
+test("with the oldest first, new and late messages take their places, and those before the range leave", async () => {
+  serve(answerFrom([messageAt(2), messageAt(4)]));
+  const feed = await started({ from: timeAt(1), oldestFirst: true });
+  feed.arrive({ messages: [4, 5, 3, 5, 1, 0].map((seconds) => messageAt(seconds)) });
+  await passTime(200);
+  assert.deepEqual(listed(feed.pages), [1, 2, 3, 4, 5]);
+
+  feed.advance(timeAt(3));
+  assert.deepEqual(listed(feed.pages), [3, 4, 5]);
+});
+
+test("with the oldest first, a flood leaves the loaded messages in place, and paging reaches all of it", async () => {
+  for (const last of [6100, 6200]) {
+    const log = messagesAt(1, last);
+    serve(answerFrom(log.slice(0, 150)));
+    const feed = await started({ oldestFirst: true });
+    await feed.more("below");
+    serve(answerFrom(log));
+    feed.arrive({ messages: log.slice(150) });
+    await passTime(200);
+    assert.deepEqual(listed(feed.pages).slice(0, 150), sequence(1, 150));
+
+    while (feed.below) await feed.more("below");
+    assert.deepEqual(listed(feed.pages), sequence(1, last));
+  }
 });
 
 test("an imported message below the loaded ones comes with its page", async () => {
@@ -177,7 +204,7 @@ test("a feed polls from its position while the server refuses a stream", async (
 
 test("a search that finds nothing for 30 seconds continues only when the user asks", async () => {
   const requests = serve(() => ({ messages: [], next: "cursor" }));
-  const feed = await started({ oldestFirst: true });
+  const feed = await started({ to: timeAt(9) });
   await feed.more("below");
   await passTime(30001);
   await feed.more("below");
