@@ -16,7 +16,8 @@ function reported(node, text) {
 /** A member usually dies with the node that has started it, but the other nodes notice that only after some seconds. */
 function memberStatus(member, livingNodes) {
   if (!member.seen_by.length) return "down";
-  const hasLostNode = member.node && !livingNodes.some(({ address }) => address === member.node);
+  const hasLostNode =
+    member.node && !livingNodes.some(({ address, status }) => address === member.node && status === "up");
   return member.seen_by.length === livingNodes.length && !hasLostNode ? "up" : "suspect";
 }
 

@@ -416,7 +416,7 @@ def test_a_member_keeps_its_node_after_that_has_died(cluster):
     cluster.reports[NODES[0]] = replica_report(own_member="m:1", members=members, map=feeding)
     cluster.reports[NODES[1]] = replica_report(own_member="m:2", members=members)
     cluster.collector.status()
-    del cluster.reports[NODES[1]]
+    cluster.transport.kill(NODES[1])
 
     first, second, _ = cluster.collector.collect().hazelcast.members
 
