@@ -143,7 +143,7 @@ class _SourceCounts:
     formats: Counter[str | None] = field(default_factory=Counter)
 
 
-class _Sample(NamedTuple):
+class _LinesOfSource(NamedTuple):
     """Lines of a source, the newest first.
 
     Attributes:
@@ -213,7 +213,7 @@ class SourceSurvey:
         for key in keys:
             with self._turns():
                 siblings = samples_by_service[key.service][:SIBLINGS]
-                sample = samples.get(key, _Sample())
+                sample = samples.get(key, _LinesOfSource())
                 source = SourceSample(key.service, self._query(key), sample.current, siblings)
                 finder.add(source)
                 listed.append(self._describe(key, source, sample.newest, time_shares.get(key)))
@@ -267,7 +267,7 @@ class SourceSurvey:
                 counts.formats[stored_format] += lines
             return answer.messages
 
-    def _samples(self, keys: Sequence[_SourceKey], deadline_s: float) -> Iterator[tuple[_SourceKey, _Sample]]:
+    def _samples(self, keys: Sequence[_SourceKey], deadline_s: float) -> Iterator[tuple[_SourceKey, _LinesOfSource]]:
         """Fetch and parse the newest lines of each source, several at a time, until the deadline."""
         for start in range(0, len(keys), SAMPLES_AT_ONCE):
             if time.monotonic() >= deadline_s or self._must_end():
@@ -276,7 +276,7 @@ class SourceSurvey:
             pages = self._client.scheduler.all(partial(self._newest_messages, key) for key in group)
             for key, messages in zip(group, pages, strict=True):
                 newest = self._parsed(messages)
-                sample = _Sample(newest, self._current_lines(key, newest))
+                sample = _LinesOfSource(newest, self._current_lines(key, newest))
                 self._level_remedies[key] = self._level_remedy(key, sample.current)
                 yield key, sample
 
@@ -298,7 +298,7 @@ class SourceSurvey:
         ]
         return sorted([*formatted, *others], key=lambda line: -line.time_ms)[:SAMPLE_LINES]
 
-    def _time_share(self, key: _SourceKey, sample: _Sample, deadline_s: float) -> float | None:
+    def _time_share(self, key: _SourceKey, sample: _LinesOfSource, deadline_s: float) -> float | None:
         """Estimate the share of a source's lines that were stored with the right time of their own.
 
         Lines without one got the time of their arrival or of their file, so they gather at the end of the source. If
