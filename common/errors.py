@@ -263,7 +263,14 @@ class ChangedMatchesError(RequestError):
 
 
 class PreconditionError(RequestError):
-    """Raised when a request would overwrite a change that its sender has not seen; see `facade.api.if_match`."""
+    """Raised when a request would overwrite a change that its sender has not seen; see `facade.api.if_match`.
+
+    `etags` are the entity tags with which the request would succeed now.
+    """
+
+    def __init__(self, message: str, etags: tuple[str, ...] = ()) -> None:
+        super().__init__(message)
+        self.etags = etags
 
 
 class CrossSiteError(RequestError):

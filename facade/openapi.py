@@ -52,6 +52,7 @@ class Problem(Advised, frozen=True):
     stored: Annotated[int, Meta(description="Number of stored records of such a batch")] | UnsetType = UNSET
     dropped: DroppedCount | UnsetType = UNSET
     position: Annotated[int, Meta(description="Number of characters in `q` before the mistake")] | UnsetType = UNSET
+    etags: Annotated[list[str], Meta(description="With 412: the current entity tags")] | UnsetType = UNSET
     draining: Annotated[bool, Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
     logging_nodes: Annotated[dict[str, str], Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
 

@@ -394,11 +394,10 @@ def _write_if_match(services: AlertServices, request: falcon.Request, entry: Rul
 
 
 def _compared_members(request: falcon.Request, entry: RuleEntry) -> if_match.Members | None:
-    """Return a rule's settings as the API shows them. Its state is left out, so a mute is no conflicting change."""
+    """Return a rule's settings as the API shows them, or None for a removed rule."""
     if entry.rule is None:
         return None
-    shown = msgspec.to_builtins(response_builders.alert(request, entry, entry.rule, {}, None, known=None))
-    return {name: shown.get(name) for name in AlertRequest.__struct_encode_fields__}
+    return response_builders.settings_of(response_builders.alert(request, entry, entry.rule, {}, None, known=None))
 
 
 def _read_rules(client: Client, timing: Timing) -> _StoredRules:

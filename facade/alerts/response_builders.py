@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Literal
 
 import falcon
-from msgspec import UNSET
+from msgspec import UNSET, to_builtins
 from msgspec.structs import replace
 
 from common import ids
@@ -22,7 +22,16 @@ from common.client.replicated_objects import KEEP_MS
 from common.text import durations
 from common.topics import is_within, shown_name
 from facade.alerts import evaluator_client
-from facade.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, AlertNotification, AlertRetirement
+from facade.alerts.schema import (
+    Alert,
+    AlertDelivery,
+    AlertGroup,
+    AlertMute,
+    AlertNotification,
+    AlertRequest,
+    AlertRetirement,
+)
+from facade.api.if_match import Members, etag_of
 
 # The API names three kinds. All other rules fire for "any" match, row or new kind of message.
 _KINDS: dict[RuleKind, Literal["any", "above", "absent"]] = {RuleKind.ABOVE: "above", RuleKind.ABSENT: "absent"}
@@ -85,7 +94,7 @@ def alert(
         if mute.until_ms > ids.now_ms()
     ]
     # None is sent as null, while UNSET leaves the key out of the JSON.
-    return Alert(
+    response = Alert(
         name=rule.name,
         kind=_KINDS.get(rule.kind, "any"),
         computed=bool(rule.plan),
@@ -131,6 +140,13 @@ def alert(
         changed=ids.text_of_ms(entry.edited_ms) if entry.author else UNSET,
         muted_by=entry.muted_by if is_muted and entry.muted_by else UNSET,
     )
+    return replace(response, etag=etag_of(settings_of(response)))
+
+
+def settings_of(response: Alert) -> Members:
+    """Return what `If-Match` compares of a rule. Its state is left out, so a mute is no conflicting change."""
+    shown = to_builtins(response)
+    return {name: shown.get(name) for name in AlertRequest.__struct_encode_fields__}
 
 
 def alert_in_detail(

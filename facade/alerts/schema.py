@@ -203,6 +203,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     changed_by: Annotated[str, Meta(description="The token or user that last changed it")] | UnsetType = UNSET
     changed: Annotated[str, Meta(description="When that token or user changed it")] | UnsetType = UNSET
     muted_by: Annotated[str, Meta(description="The token or user that muted it")] | UnsetType = UNSET
+    etag: Annotated[str, Meta(description="Identifies its settings, for `If-Match`")] = ""
     history: Annotated[list[AlertNotification], Meta(description="The newest first; only in a GET")] | UnsetType = UNSET
     groups: Annotated[list[AlertGroup], Meta(description="Up to 1,000 that fire; only in a GET")] | UnsetType = UNSET
     retired_groups: Annotated[list[AlertRetirement], Meta(description="Of the last week; in a GET")] | UnsetType = UNSET

@@ -1,13 +1,14 @@
 """Checks the optional header `If-Match`, with which a client avoids overwriting a change that it has not seen.
 
-It serves all replicated objects, such as rules, saved searches and marks. An object's entity tag has a short hash of
-each of its members, so a refusal can say which members have changed, although no earlier version is kept.
+It serves rules, saved searches, marks and notes. An object's entity tag has a short hash of each of its members, so a
+refusal can say which members have changed, although no earlier version is kept. A refusal also has the current tags.
+With them, a client replaces the version that it was told of, and still no later one.
 
 The host that receives a request checks it. Two hosts may both accept a change at the same moment; the later one wins.
 """
 
 import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import falcon
 import msgspec
@@ -33,13 +34,14 @@ def etag_of(members: Members | None) -> str:
     return ABSENT if members is None else ".".join(_hashes(members).values())
 
 
-def matches(request: falcon.Request, members: Members | None) -> bool:
-    """Check whether the request may change an object that now has these members. Without `If-Match`, it always may."""
-    if request.get_header("If-Match") is None:
-        return True
-    # A weak tag counts too, because a proxy that compresses a response weakens its tag.
-    tags = request.if_match or ()
-    return etag_of(members) in tags or ("*" in tags and members is not None)
+def require_seen(request: falcon.Request, replaced: Sequence[Members | None], describe: Callable[[int], str]) -> None:
+    """Raise PreconditionError unless the request may replace each of these objects.
+
+    `describe` returns the error's message, given the index of the first object that the request has not seen.
+    """
+    for index, members in enumerate(replaced):
+        if not _matches(request, members):
+            raise PreconditionError(describe(index), tuple(dict.fromkeys(map(etag_of, replaced))))
 
 
 def write(
@@ -61,9 +63,18 @@ def write(
             stored = replicated_objects.read(client, kind, timing).get(entry.name)
             members = members_of(stored) if stored else None
             is_repeated = members == members_of(entry)  # The response to the first attempt may have been lost.
-            if not is_repeated and not matches(request, members):
-                raise PreconditionError(f"{subject} {_difference(request, members)}; read it again, and then change it")
+            if not is_repeated:
+                require_seen(request, [members], lambda _: f"{subject} {_difference(request, members)}")
         replicated_objects.write(client, kind, entry, timing)
+
+
+def _matches(request: falcon.Request, members: Members | None) -> bool:
+    """Check whether the request may change an object that now has these members. Without `If-Match`, it always may."""
+    if request.get_header("If-Match") is None:
+        return True
+    # A weak tag counts too, because a proxy that compresses a response weakens its tag.
+    tags = request.if_match or ()
+    return etag_of(members) in tags or ("*" in tags and members is not None)
 
 
 def _difference(request: falcon.Request, members: Members | None) -> str:

@@ -22,6 +22,7 @@ from common.errors import (
     MissingError,
     OutcomeUnknownError,
     OverloadError,
+    PreconditionError,
     QueryError,
     RateError,
     ThreefoldError,
@@ -224,6 +225,8 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
     extra_members: dict[str, object] = {"uuid": error.message_id} if isinstance(error, OutcomeUnknownError) else {}
     if isinstance(error, QueryError):
         extra_members |= {"position": error.position, **error.advice}
+    if isinstance(error, PreconditionError):
+        extra_members["etags"] = error.etags
 
     # Log the error. A read that ended because its client has left is not a failure.
     status = problem_details.status_of(error)

@@ -17,12 +17,13 @@ const CLOCK_MS = 2000; // a smaller difference from the server's clock is ignore
 const PART = 500; // events that are decoded at once
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|:\s*(-?\d[\d.eE+-]*)/g; // in JSON; only numbers that are values of members
 
-/** An error response; `status` is the HTTP status, and `position` that of a syntax error. */
+/** An error response; `status` is the HTTP status, `position` that of a syntax error, `etags` of a conflict. */
 export class Refused extends Error {
-  constructor(status, message, position) {
+  constructor(status, message, { position, etags } = {}) {
     super(message);
     this.status = status;
     this.position = position;
+    this.etags = etags;
   }
 }
 
@@ -203,7 +204,7 @@ export async function ask(url, options) {
   if (answer.ok) return answer;
   const problem = await answer.json().catch(() => ({}));
   const fallback = GATEWAY.includes(answer.status) ? NO_ANSWER : `HTTP status ${answer.status}`;
-  throw new Refused(answer.status, problem.message || fallback, problem.position);
+  throw new Refused(answer.status, problem.message || fallback, problem);
 }
 
 /** The JSON value of a successful response; `decode` is `decoded` for messages. */

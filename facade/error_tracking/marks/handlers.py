@@ -122,7 +122,7 @@ def delete_mark(services: QueryServices, request: falcon.Request, response: falc
         mark = changes.before.get(mark_id, client.topics)
         if mark is None:
             raise MissingError(f"there is no mark {mark_id[:40]!r}; `threefold marks list` shows their ids")
-        _require_seen(request, mark)
+        _require_seen(request, [mark])
         changes.replace(mark_id, None)
         if mark_id in changes.undoable:
             response.set_header("X-Undo", changes.undoable[mark_id])
@@ -162,8 +162,7 @@ def _draft(services: QueryServices, request: falcon.Request, body: MarkRequest, 
 
 def _store(request: falcon.Request, body: MarkRequest, draft: MarkDraft, changes: MarkChanges) -> MadeMarks:
     """Store the marks of one decision, or none if one of them is refused."""
-    for mark in draft.marks:
-        _require_seen(request, changes.before.get(mark.id))
+    _require_seen(request, [changes.before.get(mark.id) for mark in draft.marks])
     changes.require_room({mark.id for mark in draft.marks})
     for mark in draft.marks:
         changes.replace(mark.id, mark)
@@ -178,11 +177,15 @@ def _store(request: falcon.Request, body: MarkRequest, draft: MarkDraft, changes
     )
 
 
-def _require_seen(request: falcon.Request, replaced: StoredMark | None) -> None:
-    """Raise PreconditionError if the request has `If-Match`, and that does not name the mark that it would replace."""
-    if not if_match.matches(request, compared_members(replaced)):
-        change = described(replaced) if replaced else "its mark was removed"
-        raise PreconditionError(f"this would replace a decision that you have not seen: {change}")
+def _require_seen(request: falcon.Request, replaced: list[StoredMark | None]) -> None:
+    """Raise PreconditionError if the request has `If-Match`, and that does not name each mark that it would replace."""
+
+    def describe(index: int) -> str:
+        mark = replaced[index]
+        change = described(mark) if mark else "its mark was removed"
+        return f"this would replace a decision that you have not seen: {change}"
+
+    if_match.require_seen(request, [compared_members(mark) for mark in replaced], describe)
 
 
 def _try_each(indexes: Iterable[int], action: Callable[[int], Result]) -> tuple[dict[int, Result], list[FailedItem]]:
@@ -200,7 +203,8 @@ def _try_each(indexes: Iterable[int], action: Callable[[int], Result]) -> tuple[
         try:
             results[index] = action(index)
         except (RequestError, ServiceError) as error:
-            failures.append(FailedItem(index, problem_details.status_of(error), str(error)))
+            etags = error.etags if isinstance(error, PreconditionError) else ()
+            failures.append(FailedItem(index, problem_details.status_of(error), str(error), etags or UNSET))
             if isinstance(error, ServiceError):
                 outage = str(error)
     return results, failures

@@ -147,6 +147,7 @@ class FailedItem(Struct, frozen=True):
     index: Annotated[int, Meta(description="Its position in the request, from 0")]
     status: Annotated[int, Meta(description="The HTTP status that it would get by itself; with 503 it may be stored")]
     message: Annotated[str, Meta(description="What is wrong")]
+    etags: Annotated[tuple[str, ...], Meta(description="With 412: the current entity tags")] | UnsetType = UNSET
 
 
 class StoredDecision(MadeMarks, frozen=True, kw_only=True):

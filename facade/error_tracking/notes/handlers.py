@@ -5,25 +5,28 @@ A request sees and changes only the notes in its own topics. A note in any other
 
 import falcon
 import structlog
+from msgspec.structs import replace
 
 from common import ids
 from common.client.replicated_objects import new_version
-from common.error_tracking.error_notes import ERROR_NOTES, NoteEntry, StoredNote
+from common.error_tracking.error_notes import ERROR_NOTES, NoteEntry, NoteIndex, StoredNote
 from common.error_tracking.marks.mark_storage import MarkScope
 from common.error_tracking.marks.message_kind_hashes import HashedKinds, hash_of, wildcards_of
 from common.errors import MissingError, RequestError, ServiceError, UnavailableError
 from common.topics import shown_name
-from facade.api import json_body, query_string
+from facade.api import if_match, json_body, query_string
 from facade.client import replicated_objects
+from facade.error_tracking.error_page import impact_counts
 from facade.error_tracking.error_page.error_query import ErrorSelection
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
 from facade.error_tracking.notes import storage
-from facade.error_tracking.notes.schema import NoteList, NoteRequest, presented_notes
+from facade.error_tracking.notes.schema import NoteList, NoteRequest, compared_members, presented_notes
 from facade.query.handler_dependencies import QueryServices
 
 log = structlog.get_logger()
 
 MOST_NOTES = 1_000  # A topic has at most this many, because each list of errors reads them all.
+_TOO_MANY = f"a topic has at most {MOST_NOTES:,} notes; delete some with `threefold notes remove`"
 _EXAMPLE = '{"kind": "POST /cart/* 500", "service": "shop", "text": "mine, see ticket 42"}'
 
 
@@ -53,15 +56,35 @@ def post_note(services: QueryServices, request: falcon.Request, response: falcon
         for topic in _topics_of_error(services, request, body)
     ]
 
-    entries = storage.read_entries(client, context.timing)
-    for note in notes:
-        present = {entry.name for entry in entries.values() if entry.note and entry.topic == note.scope.topic}
-        if note.id not in present and len(present) >= MOST_NOTES:
-            raise RequestError(f"a topic has at most {MOST_NOTES:,} notes; delete some with `threefold notes remove`")
-    for note in notes:
-        entry = NoteEntry(note.id, new_version(entries.get(note.id)), note.scope.topic, note)
-        replicated_objects.write(client, ERROR_NOTES, entry, context.timing)
-        log.info("note stored", note=note.id, client=context.client)
+    # This may search the log, so it is done before other changes have to wait.
+    members = _members_of_error(services, request, body, notes) if request.get_header("If-Match") is not None else []
+
+    with replicated_objects.exclusively(client):
+        entries = storage.read_entries(client, context.timing)
+        present = {name: entry.note for name, entry in entries.items() if entry.note}
+        index = NoteIndex(present.values())
+        replaced: list[StoredNote | None] = []
+        for note in notes:
+            earlier = present.get(note.id)
+            if earlier is None:
+                if sum(other.scope.topic == note.scope.topic for other in present.values()) >= MOST_NOTES:
+                    raise RequestError(_TOO_MANY)
+                # The new note takes the place of those that the error shows through merged kinds.
+                shown = index.find(body.kind, (member for member in members if member[0] == note.scope))
+                replaced += shown or [None]
+            elif earlier.text != note.text:  # An equal text loses nothing, and may be this request's first attempt.
+                replaced.append(earlier)
+        _require_seen(request, replaced)
+
+        # The time tells the versions of a note apart in its entity tag, so it must differ, whatever the clocks say.
+        notes = [
+            replace(note, at_ms=max(note.at_ms, present[note.id].at_ms + 1)) if note.id in present else note
+            for note in notes
+        ]
+        for note in notes:
+            entry = NoteEntry(note.id, new_version(entries.get(note.id)), note.scope.topic, note)
+            replicated_objects.write(client, ERROR_NOTES, entry, context.timing)
+            log.info("note stored", note=note.id, client=context.client)
     try:
         storage.erase_earlier_versions(client, context.timing)
     except ServiceError as error:  # The note is stored, and the background check tries again.
@@ -73,19 +96,50 @@ def delete_note(services: QueryServices, request: falcon.Request, response: falc
     """Handle `DELETE /v1/notes/{note_id}`. It succeeds only if no version is left, and may be repeated until then."""
     query_string.refuse_unknown(request.params, ("topic",))
     client, context = services.client, request.context
-    entry = storage.read_entries(client, context.timing).get(note_id)
     missing = MissingError(f"there is no note {note_id[:40]!r}; `threefold notes list` shows their ids")
-    if not (entry and entry.is_in(client.topics)):
-        raise missing
-    if entry.note:
-        tombstone = NoteEntry(note_id, new_version(entry), entry.topic, None)
-        replicated_objects.write(client, ERROR_NOTES, tombstone, context.timing)
-    elif note_id not in storage.ids_with_earlier_versions(client, context.timing):
-        raise missing
+    with replicated_objects.exclusively(client):
+        entry = storage.read_entries(client, context.timing).get(note_id)
+        if not (entry and entry.is_in(client.topics)):
+            raise missing
+        if entry.note:
+            _require_seen(request, [entry.note])
+            tombstone = NoteEntry(note_id, new_version(entry), entry.topic, None)
+            replicated_objects.write(client, ERROR_NOTES, tombstone, context.timing)
+        elif note_id not in storage.ids_with_earlier_versions(client, context.timing):
+            raise missing
     if note_id in storage.erase_earlier_versions(client, context.timing):
         raise UnavailableError("the erasure", "the note is hidden, but other changes keep copying it; delete it again")
     log.info("note deleted", note=note_id, client=context.client)
     response.status = falcon.HTTP_204
+
+
+def _require_seen(request: falcon.Request, replaced: list[StoredNote | None]) -> None:
+    """Raise PreconditionError if the request has `If-Match`, and that does not name each note that it would replace.
+
+    The message does not quote the note, because an error may be logged, where the text could not be erased.
+    """
+
+    def describe(index: int) -> str:
+        note = replaced[index]
+        if note is None:
+            return "the note has been deleted"
+        return f"{note.author or 'somebody'} wrote a note at {ids.text_of_ms(note.at_ms)} that you have not seen"
+
+    if_match.require_seen(request, [compared_members(note) for note in replaced], describe)
+
+
+def _members_of_error(
+    services: QueryServices, request: falcon.Request, body: NoteRequest, notes: list[StoredNote]
+) -> list[tuple[MarkScope, str]]:
+    """Return the scopes and keys of the error's lines, by which `NoteIndex` finds the notes of merged kinds."""
+    scopes, own_ids = {note.scope for note in notes}, {note.id for note in notes}
+    stored = storage.read_notes(services.client, request.context.timing)
+    has_other_notes = any(note.scope in scopes and note.id not in own_ids for note in stored)
+    selection = ErrorSelection(body.kind, body.service or "", body.excepted, environment=None, at="")
+    if not (has_other_notes and selection.fits_in_query):
+        return [(scope, body.kind) for scope in scopes]
+    groups = impact_counts.read_groups(PageReader(services, request), selection.query(only_errors=False))
+    return [(group.scope, group.key) for group in groups]
 
 
 def _topics_of_error(services: QueryServices, request: falcon.Request, body: NoteRequest) -> list[str]:

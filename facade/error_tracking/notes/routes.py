@@ -5,6 +5,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from common.security.tokens import Scope
+from facade.api.if_match import IF_MATCH
 from facade.api.route_types import TOPICS, Operation, Route
 from facade.compression_and_charsets import JSON
 from facade.error_tracking.notes.handlers import delete_note, list_notes, post_note
@@ -29,10 +30,11 @@ NOTE_ROUTES = {
             "setNote",
             "Write or replace the note on a kind of a service, in the topics that have its lines",
             {200: {JSON: NoteList}},
-            (400, 404, 413, 503),
+            (400, 404, 412, 413, 503),
             {JSON: NoteRequest},
             example={"kind": "POST /cart/* 500", "service": "shop", "text": "mine, see ticket 42"},
             query=TOPICS,
+            headers=IF_MATCH,
         ),
     ),
     "/v1/notes/{note_id}": Route(
@@ -43,8 +45,9 @@ NOTE_ROUTES = {
             "deleteNote",
             "Delete a note, and erase all its versions",
             {204: {}},
-            (400, 404, 503),
+            (400, 404, 412, 503),
             query=TOPICS,
+            headers=IF_MATCH,
         ),
     ),
 }

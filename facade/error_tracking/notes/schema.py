@@ -8,6 +8,7 @@ from msgspec import Meta, Struct, field
 from common import ids
 from common.error_tracking.error_notes import NOTE_CHARACTERS, StoredNote
 from common.error_tracking.marks.mark_storage import MOST_EXCEPTIONS
+from facade.api.if_match import Members, etag_of
 from facade.error_tracking.marks.schema import KIND_CHARACTERS, MarkService, MarkTopic
 
 
@@ -20,6 +21,7 @@ class ErrorNote(Struct, frozen=True):
     text: Annotated[str, Meta(description="Plain text, which a client must escape")]
     author: Annotated[str | None, Meta(description="Such as `user ada` or `token ci`; null without authentication")]
     time: Annotated[str, Meta(description="When it was written")]
+    etag: Annotated[str, Meta(description="Identifies this version, for `If-Match`")]
 
 
 class NoteRequest(Struct, frozen=True, forbid_unknown_fields=True):
@@ -42,6 +44,11 @@ class NoteList(Struct, frozen=True):
     notes: list[ErrorNote]
 
 
+def compared_members(note: StoredNote | None) -> Members | None:
+    """Return what `If-Match` compares. The text is left out, because a hash would let people guess a deleted one."""
+    return {"note": (note.id, note.author, note.at_ms)} if note else None
+
+
 def presented_notes(notes: Iterable[StoredNote]) -> list[ErrorNote]:
     return [
         ErrorNote(
@@ -51,6 +58,7 @@ def presented_notes(notes: Iterable[StoredNote]) -> list[ErrorNote]:
             text=note.text,
             author=note.author,
             time=ids.text_of_ms(note.at_ms),
+            etag=etag_of(compared_members(note)),
         )
         for note in notes
     ]

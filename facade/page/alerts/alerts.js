@@ -2,13 +2,14 @@
 // them.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { isLocked, mayAdminister, mayEdit } from "../requests.js";
-import { failureText } from "../writes.js";
+import { EditFailures, useEditing } from "../conflict.js";
+import { sendEdit } from "../writes.js";
 import { Badge, Dialog, html, Navigation, useTitle } from "../elements.js";
 import { moment, number, visible } from "../format.js";
 import { viewUrl } from "../errors/error-link.js";
 import { NO_SEARCHES, usePolled } from "../log/refresh.js";
 import { bySeverity } from "./firing-banner.js";
-import { RuleForm } from "./rule-form.js";
+import { changesText, RuleForm } from "./rule-form.js";
 import { isFiring, unmutedGroups, useRules } from "./rule-list.js";
 import { change, loadRule, NoDestinations, Pairs, Seen } from "./shared.js";
 import { Stale } from "../stale.js";
@@ -99,15 +100,15 @@ function useIsNear(elementRef) {
  * so this also polls GET /v1/alerts/NAME, which searches the log for mistakes. Only rules near the screen are
  * checked. A browser sends few requests at a time, so hundreds of checks would delay the request of a clicked button.
  */
-function Warning({ rule, section, onRetire }) {
-  const [checked, , refresh] = usePolled(useIsNear(section) ? `v1/alerts/${rule.name}` : null, CHECK_MS);
+function Warning({ rule, isNear, onRetire }) {
+  const [checked, , refresh] = usePolled(isNear ? `v1/alerts/${rule.name}` : null, CHECK_MS);
   const warning = checked?.warning?.includes(rule.warning ?? "") ? checked.warning : rule.warning;
   return html`${warning && html`<p class="notice"><bdi>${visible(warning)}</bdi></p>`}
     ${checked?.stopped && html`<${Seen} title="Already stopped" ...${checked.stopped} onRetire=${mayEdit() && ((group) => onRetire(group).then(refresh))} />`}`;
 }
 
-/** A rule with its groups and history. It is asked for often, so the server must not search the log for warnings. */
-const useDetails = (rule) => usePolled(`v1/alerts/${rule.name}`, undefined, NO_SEARCHES);
+/** Poll a rule's groups and history while it is near the screen. That is too often to search the log for warnings. */
+const useDetails = (rule, isNear) => usePolled(isNear ? `v1/alerts/${rule.name}` : null, undefined, NO_SEARCHES);
 
 /** Say in words why a rule fires. This is for a group whose sentence the server could not make from a title. */
 function troubleOf({ kind, computed, above, window, absent, new: unseenFor }) {
@@ -118,9 +119,9 @@ function troubleOf({ kind, computed, above, window, absent, new: unseenFor }) {
 }
 
 /** Say what is wrong, with a line for each of the first groups of a rule that fire. */
-function Trouble({ rule }) {
+function Trouble({ rule, isNear }) {
   // The table of a computed rule has a row for each group, so all of them link to it.
-  const [answer, error] = useDetails(rule);
+  const [answer, error] = useDetails(rule, isNear);
   const listed = answer?.groups?.length ? answer.groups : null;
   const groups = listed ? unmutedGroups({ ...rule, groups: listed }) : [{}];
   const more = rule.firing - (listed ? listed.length - groups.length : 0) - TROUBLES;
@@ -146,8 +147,8 @@ function inOrder(rules) {
 }
 
 /** List the past notifications of a rule, each with a link to its matches. */
-function History({ rule }) {
-  const [answer, error] = useDetails(rule);
+function History({ rule, isNear }) {
+  const [answer, error] = useDetails(rule, isNear);
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
   if (!answer.history?.length)
     return html`<p>${answer.state === "unknown" ? "Unknown while no node evaluates it." : "No notifications yet."}</p>`;
@@ -163,8 +164,8 @@ function History({ rule }) {
 }
 
 /** The firing and the muted groups of a rule. `onMute` takes a group, and whether its mute is to end. */
-function Groups({ rule, onMute, onRetire }) {
-  const [answer, error] = useDetails(rule);
+function Groups({ rule, isNear, onMute, onRetire }) {
+  const [answer, error] = useDetails(rule, isNear);
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
   const unmuted = unmutedGroups({ ...rule, groups: answer.groups });
   const firing = answer.firing - (answer.groups.length - unmuted.length);
@@ -215,18 +216,21 @@ function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
   const [showsGroups, setShowsGroups] = useState(false);
   const [result, setResult] = useState("");
   const [section, length] = [useRef(null), useRef(null)];
+  const isNear = useIsNear(section);
+  const editing = useEditing();
   useEffect(() => {
     if (isOpen) section.current.scrollIntoView({ block: "nearest" }); // the URL names this rule
   }, []);
   /** Run an action, and show the text that it returns. `verb` is such as "muted". */
-  async function act(verb, work) {
-    setResult("Working …");
-    try {
-      setResult(await work());
-    } catch (error) {
-      setResult(html`<span class="wrong">${failureText(error, verb)}</span>`);
-    }
-    onChange();
+  function act(verb, work) {
+    return editing.attempt(verb, async () => {
+      setResult("");
+      try {
+        setResult(await work());
+      } finally {
+        onChange();
+      }
+    });
   }
   const isMuted = state === "muted";
   const mute = (group, ends) =>
@@ -237,12 +241,10 @@ function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
   const test = () => act("sent", async () => html`Test: <${Deliveries} ...${await change("POST", `${name}/test`)} />`);
   const edit = () =>
     act("opened", async () => onEdit({ rule: await loadRule(name), onSaved: () => act("saved", () => "Saved.") }));
-  const remove = () =>
-    act("removed", async () => {
-      const { etag } = await loadRule(name); // The rule may change while the question waits for its answer.
-      if (confirm(`Remove the alert ${name} and its history?`))
-        await change("DELETE", name, undefined, etag).then(onRemoved);
-    });
+  const explain = async () => changesText(rule, await loadRule(name));
+  const remove = (seen) =>
+    act("removed", () => sendEdit("DELETE", `v1/alerts/${name}`, { seen, explain }).then(onRemoved));
+  const askToRemove = () => confirm(`Remove the alert ${name} and its history?`) && remove([rule.etag]);
   const facts =
     !isEvaluated || state === "unknown"
       ? []
@@ -263,7 +265,7 @@ function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
     html`<div key=${what}><dt>${what}</dt><dd class=${isWrong ? "wrong" : ""}>${text}</dd></div>`;
   return html`<section ref=${section} class="alert ${isFiring(rule) ? "is-firing" : ""}" aria-label=${name}>
     <h2>${name} <${RuleState} rule=${rule} /></h2>
-    ${state === "firing" && html`<${Trouble} rule=${rule} />`}
+    ${state === "firing" && html`<${Trouble} rule=${rule} isNear=${isNear} />`}
     <p>
       ${conditionOf(rule)}
       <${Pairs} pairs=${{ ...(rule.severity && { severity: rule.severity }), ...rule.labels }} />
@@ -276,7 +278,7 @@ function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
       <dl>${facts.filter((entry) => !wrongFacts.includes(entry)).map(fact)}</dl>
     </details>
     ${isEvaluated && rule.error && html`<p class="notice"><bdi>${visible(rule.error)}</bdi></p>`}
-    <${Warning} key=${`${conditionOf(rule)} ${rule.query} ${Boolean(rule.last_matched)} ${Boolean(rule.last_fired)}`} rule=${rule} section=${section} onRetire=${retire} />
+    <${Warning} key=${`${conditionOf(rule)} ${rule.query} ${Boolean(rule.last_matched)} ${Boolean(rule.last_fired)}`} rule=${rule} isNear=${isNear} onRetire=${retire} />
     ${rule.missed && html`<p class="notice">Retention removed records before this rule saw them, last on ${moment(rule.missed)}.</p>`}
     <div class="actions">
       <button type="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>History</button>
@@ -289,12 +291,13 @@ function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
         <button type="button" onClick=${() => mute(null, isMuted)}>${isMuted ? "Unmute" : "Mute"}</button>${" "}
         <select ref=${length} aria-label="Mute for" hidden=${isMuted}>${Object.entries(MUTES).map(([value, text]) => html`<option key=${value} value=${value}>for ${text}</option>`)}</select>
       </span>
-      <button type="button" onClick=${remove}>Remove</button>`
+      <button type="button" onClick=${askToRemove}>Remove</button>`
       }
     </div>
-    <p role="status">${result}</p>
-    ${showsGroups && html`<${Groups} rule=${rule} onMute=${mute} onRetire=${retire} />`}
-    ${isOpen && html`<${History} rule=${rule} />`}
+    <p role="status">${editing.isBusy ? "Working …" : result}</p>
+    <${EditFailures} ...${editing} onOverride=${([{ etags }]) => remove(etags)} />
+    ${showsGroups && html`<${Groups} rule=${rule} isNear=${isNear} onMute=${mute} onRetire=${retire} />`}
+    ${isOpen && html`<${History} rule=${rule} isNear=${isNear} />`}
   </section>`;
 }
 

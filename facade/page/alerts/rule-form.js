@@ -4,8 +4,9 @@ import { html } from "../elements.js";
 import { amount, moment, number, visible } from "../format.js";
 import { loadOutline, useOutline } from "../search/query-outline.js";
 import { jsonOf } from "../requests.js";
-import { ABSENT, CONFLICT, failureText, GONE } from "../writes.js";
-import { change, loadRule, Seen } from "./shared.js";
+import { EditFailures, useEditing } from "../conflict.js";
+import { sendEdit } from "../writes.js";
+import { loadRule, Seen } from "./shared.js";
 
 const DAY_MS = 86400000;
 const PREVIEW_MS = 400; // after the last change of the form
@@ -74,11 +75,11 @@ const INPUTS = {
  * `onSaved` is called with the rule's name.
  */
 export function RuleForm({ initial: opened, destinations, onSaved }) {
-  const [initial, setInitial] = useState(opened); // the version that saving replaces
+  const [initial, setInitial] = useState(opened); // the latest version that the form has taken in
   const isNew = !initial.name;
   const [values, setValues] = useState(() => valuesOf(initial));
   const [notify, setNotify] = useState(initial.notify);
-  const [error, setError] = useState("");
+  const editing = useEditing();
   const form = useRef(null);
   useLayoutEffect(() => form.current.elements[0].focus(), []);
   const isStored = !isNew && values.query === initial.query; // then the rule keeps its kind
@@ -105,7 +106,10 @@ export function RuleForm({ initial: opened, destinations, onSaved }) {
     value: values[name],
     autocomplete: "off",
     spellcheck: false,
-    onInput: ({ target }) => setValues((last) => ({ ...last, [name]: target.value })),
+    onInput({ target }) {
+      setValues((last) => ({ ...last, [name]: target.value }));
+      if (name === "name") editing.dismiss(); // A conflict concerns the earlier name.
+    },
   });
   const input = (name) =>
     html`<label key=${name}>${INPUTS[name][0]} <input placeholder=${name === "title" ? TITLES[kind] : null} ...${INPUTS[name][1]} ...${bound(name)} /></label>`;
@@ -113,41 +117,29 @@ export function RuleForm({ initial: opened, destinations, onSaved }) {
     setNotify((last) => (last.includes(name) ? last.filter((other) => other !== name) : [...last, name]));
   /** Take a colleague's changes into the inputs that the user has not changed, and return a text that names them. */
   async function catchUp() {
-    const current = await loadRule(initial.name);
-    const [before, now] = [initial, current].map((version) => ({
-      ...valuesOf(version),
-      notify: version.notify.join(),
-    }));
-    const changed = Object.keys(now).filter((name) => now[name] !== before[name]);
-    const taken = changed.filter((name) => values[name] === before[name]);
-    setValues((last) => ({ ...last, ...Object.fromEntries(taken.map((name) => [name, now[name]])) }));
-    if (notify.join() === before.notify) setNotify(current.notify);
+    const current = await loadRule(values.name);
+    if (isNew)
+      return `there is already an alert ${current.name} for ${current.query ? `“${current.query}”` : "all messages"}; choose another name`;
+    const [before, now] = [comparable(initial), comparable(current)];
+    setValues((last) => {
+      const untouched = Object.keys(last).filter((name) => last[name] === before[name]);
+      return { ...last, ...Object.fromEntries(untouched.map((name) => [name, now[name]])) };
+    });
+    setNotify((last) => (last.join() === before.notify ? current.notify : last));
     setInitial(current);
-    const changes = changed.map((name) => `${name} is now ${now[name] ? `“${now[name]}”` : "empty"}`).join(", ");
-    return `${current.changed_by ?? "somebody"} has changed this alert meanwhile: ${changes}. The form has that now, except where you have changed the same. Check it, and save again.`;
+    return `${changesText(opened, current)}. The form has that now, except where you have changed the same.`;
   }
-  /** Say why the server has refused to overwrite a rule, and prepare the form for the next attempt. */
-  async function explainConflict(conflict) {
-    if (isNew) return `there is already an alert ${values.name}; choose another name`;
-    try {
-      return await catchUp();
-    } catch ({ status }) {
-      if (status !== GONE) return conflict.message;
-      setInitial({ ...initial, etag: ABSENT });
-      return `the alert ${initial.name} has been removed. Save again to create it anew.`;
-    }
-  }
-  async function submit(event) {
-    event.preventDefault();
-    try {
+  function save(seen) {
+    editing.attempt("saved", async () => {
       if (!notify.length) throw new Error("choose at least one destination");
-      await change("PUT", values.name, { ...(await finalRule()), notify }, isNew ? ABSENT : initial.etag);
+      const body = { ...(await finalRule()), notify };
+      await sendEdit("PUT", `v1/alerts/${values.name}`, { seen, body, explain: catchUp });
       onSaved(values.name);
-    } catch (failure) {
-      setError(
-        failureText(failure.status === CONFLICT ? { message: await explainConflict(failure) } : failure, "saved"),
-      );
-    }
+    });
+  }
+  function submit(event) {
+    event.preventDefault();
+    save(isNew ? [] : [opened.etag]);
   }
   return html`<form class="rule" ref=${form} onSubmit=${submit}>
     ${isNew && html`<label>Name <input required maxlength="64" pattern="[A-Za-z0-9][A-Za-z0-9._\\-]*" title="Letters, digits, dots, hyphens and underscores, such as many-5xx" ...${bound("name")} /></label>`}
@@ -167,11 +159,20 @@ export function RuleForm({ initial: opened, destinations, onSaved }) {
       ${[...destinations, ...missing].map(({ name, kind }) => html`<label key=${name}><input type="checkbox" checked=${notify.includes(name)} onChange=${() => toggle(name)} /> ${name} (${kind})</label>`)}
     </fieldset>
     ${mistake ? html`<p class="preview" role="status">No preview: ${visible(mistake.message)}</p>` : !initial.status && html`<${Preview} name=${initial.name ?? "preview"} rule=${rule} />`}
-    ${error && html`<p class="wrong" role="alert">${error}</p>`}
+    <${EditFailures} ...${editing} onOverride=${([{ etags }]) => form.current.reportValidity() && save(etags)} />
     <button>${isNew ? "Create alert" : "Save changes"}</button>
   </form>`;
 }
 
+/** Say who has changed which settings between two versions of a rule. */
+export function changesText(earlier, current) {
+  const [before, now] = [comparable(earlier), comparable(current)];
+  const changed = Object.keys(now).filter((name) => now[name] !== before[name]);
+  const changes = changed.map((name) => `${name} is now ${now[name] ? `“${now[name]}”` : "empty"}`).join(", ");
+  return `${current.changed_by ?? "somebody"} has changed this alert meanwhile${changes && `: ${changes}`}`;
+}
+
+const comparable = (rule) => ({ ...valuesOf(rule), notify: rule.notify.join() });
 const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "new", "above", "absent", "changes"]);
 const kindAmong = (kinds, { kind }) => (kinds.includes(kind) ? kind : kinds[0]);
 

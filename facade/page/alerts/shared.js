@@ -1,5 +1,5 @@
 // The requests and the small components that both the Alerts page and the rule form use.
-import { ask } from "../requests.js";
+import { jsonOf } from "../requests.js";
 import { write } from "../writes.js";
 import { NO_SEARCHES } from "../log/refresh.js";
 import { html } from "../elements.js";
@@ -7,18 +7,13 @@ import { moment, number, visible } from "../format.js";
 
 const SEEN = 10; // groups in a list; the others are counted
 
-/** Write to a path below v1/alerts/, and return the JSON of the response, if it has any. */
-export async function change(method, path, body, etag) {
-  return (await write(method, `v1/alerts/${path}`, { body, seen: etag && [etag] })).answer;
+/** Send an action that replaces nothing, such as a test, to a path below v1/alerts/. Returns the response's JSON. */
+export async function change(method, path, body) {
+  return (await write(method, `v1/alerts/${path}`, { body })).answer;
 }
 
-/** Load a rule as it is now, with the `etag` of that version. */
-export async function loadRule(name) {
-  const response = await ask(`v1/alerts/${name}`, { headers: NO_SEARCHES, cache: "no-store" });
-  // A proxy that compresses the response may put W/ before the tag, or -gzip after it.
-  const etag = response.headers.get("ETag")?.match(/"([^"-]+)/)[1];
-  return { ...(await response.json()), etag };
-}
+/** Load a rule as it is now. */
+export const loadRule = (name) => jsonOf(`v1/alerts/${name}`, { headers: NO_SEARCHES, cache: "no-store" });
 
 export function Pairs({ pairs }) {
   return Object.entries(pairs).map(

@@ -104,6 +104,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
   const error = { kind, service, except, environment, topic };
   const link = new URL(errorUrl({ ...error, at: occurrence?.message.id }), location.href); // The server cannot know it.
   const marking = useMarking(reload);
+  const hasLines = page.messages > 0;
   const values = (affected) => affected.map(({ value }) => value);
   const marked = {
     ...page,
@@ -114,7 +115,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
     <div class="error-heading">
       <h1><${Title} title=${title} /></h1>
       <p class="error-scope">
-        <span class="badge error-state ${state}" role="status">${STATES[state]}</span>
+        <span class="badge error-state ${hasLines ? state : ""}" role="status">${hasLines ? STATES[state] : "No lines"}</span>
         <${Scope} page=${page} error=${error} />
         ${marks.map((mark) => html`<span class="marked">${markText(mark)} ${state === "open" && mayEdit() && html`<button type="button" onClick=${() => marking.unmark(page, [mark])}>Reopen there</button>`}</span>`)}
       </p>
@@ -129,7 +130,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
     ${page.notes.map((note) => html`<p class="notice">${visible(note)}</p>`)}
     <div class="error-columns">
       ${occurrence && html`<${Occurrence} occurrence=${occurrence} onShow=${(at) => isLoading || go({ ...error, at })} />`}
-      ${page.messages > 0 && html`<${Impact} page=${page} error=${error} />`}
+      ${hasLines && html`<${Impact} page=${page} error=${error} />`}
       <div class="error-evidence">
         ${occurrence?.breadcrumbs.length > 0 && html`<${Breadcrumbs} key="breadcrumbs ${occurrence.message.id}" breadcrumbs=${occurrence.breadcrumbs} />`}
         ${related && html`<${RelatedLines} key=${occurrence.message.id} related=${related} occurrence=${occurrence.message} topic=${related.by === "trace" ? "" : topic} />`}

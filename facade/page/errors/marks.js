@@ -2,7 +2,8 @@
 // Changes views and the page of an error share these requests and controls.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { jsonOf, mayEdit } from "../requests.js";
-import { ABSENT, CONFLICT, GONE, isUnknown, write } from "../writes.js";
+import { EditFailures, isConflict } from "../conflict.js";
+import { ABSENT, isUnknown, sendEdit, write } from "../writes.js";
 import { shortened } from "./short-value.js";
 import { html } from "../elements.js";
 import { moment, number, visible } from "../format.js";
@@ -32,10 +33,10 @@ const titleOf = (row) => row.headline ?? row.title;
 
 /**
  * Post items to a route at which each succeeds or fails by itself. An item has its `row` and its `topic`, and
- * `requestOf` returns the options of `write` for some of them. Returns the `answers`, each with its `items`, and
+ * `post` sends some of them to a URL. Returns the `answers`, each with its `items`, and
  * the items that have `failed`, each with a `status` and a `message`.
  */
-async function postInParts(path, items, size, requestOf) {
+async function postInParts(path, items, size, post) {
   const answers = [];
   const failed = [];
   for (const topic of new Set(items.map((item) => item.topic))) {
@@ -43,11 +44,7 @@ async function postInParts(path, items, size, requestOf) {
     for (let start = 0; start < ofTopic.length; start += size) {
       const part = ofTopic.slice(start, start + size);
       try {
-        const { answer } = await write(
-          "POST",
-          `${path}?${new URLSearchParams(topic ? { topic } : {})}`,
-          requestOf(part),
-        );
+        const { answer } = await post(`${path}?${new URLSearchParams(topic ? { topic } : {})}`, part);
         answers.push({ ...answer, items: part });
         failed.push(...answer.failed.map(({ index, ...failure }) => ({ ...part[index], ...failure })));
       } catch ({ status, message }) {
@@ -63,20 +60,22 @@ function decisionsFor(rows, { environment, query, ...decision }) {
   return rows.flatMap((row) => {
     const { kind, except } = row;
     const limits = { ...(except?.length && { except }), ...(environment && { environment }), ...(query && { query }) };
-    return row.sources.map(({ topic, service }) => ({ row, topic, body: { kind, service, ...limits, ...decision } }));
+    return row.sources.map(({ topic, service }) => {
+      const shown = row.marks.filter((mark) => mark.service === service);
+      const seen = [ABSENT, ...shown.map(({ etag }) => etag)];
+      return { row, topic, seen, body: { kind, service, ...limits, ...decision } };
+    });
   });
 }
 
-/**
- * Store decisions, and return the outcome. The server refuses to replace a mark that the rows did not show, unless
- * `replacesUnseen` is set. Its `notes` say what else the new marks hide.
- */
-async function storeMarks(decisions, replacesUnseen = false) {
-  const { answers, failed } = await postInParts("v1/marks/batch", decisions, DECISIONS_PER_REQUEST, (part) => {
-    const seen = part.flatMap(({ row, body }) => row.marks.filter(({ service }) => service === body.service));
-    const tags = [ABSENT, ...seen.map(({ etag }) => etag)];
-    return { body: { decisions: part.map(({ body }) => body) }, seen: replacesUnseen ? null : tags };
-  });
+/** Store decisions, each with the marks that the user has `seen`. The outcome's `notes` say what else they hide. */
+async function storeMarks(decisions) {
+  const { answers, failed } = await postInParts("v1/marks/batch", decisions, DECISIONS_PER_REQUEST, (url, part) =>
+    sendEdit("POST", url, {
+      seen: part.flatMap(({ seen }) => seen),
+      body: { decisions: part.map(({ body }) => body) },
+    }),
+  );
   const stored = answers.flatMap(({ items, results }) => results.map((made) => ({ ...items[made.index], ...made })));
   return {
     verb: decisions[0].body.state,
@@ -88,19 +87,17 @@ async function storeMarks(decisions, replacesUnseen = false) {
   };
 }
 
-/** Remove some of a row's marks, except any that a colleague has replaced meanwhile, and return the outcome. */
-async function removeMarks(row, marks) {
-  const outcome = { verb: "reopened", rows: [], changes: [], failed: [] };
-  for (const { id, etag, topic } of marks) {
+/** Remove marks, each given as its `row`, `id`, `topic` and the version that the user has `seen`. Returns the outcome. */
+async function removeMarks(removals) {
+  const outcome = { verb: "reopened", rows: [], marks: [], changes: [], notes: [], failed: [] };
+  for (const { row, id, topic, seen } of removals) {
     try {
-      const url = `v1/marks/${id}?${new URLSearchParams({ topic })}`;
-      const { headers } = await write("DELETE", url, { seen: [etag] });
+      const { headers } = await sendEdit("DELETE", `v1/marks/${id}?${new URLSearchParams({ topic })}`, { seen });
       const change = headers.get("X-Undo");
       if (change) outcome.changes.push({ row, topic, change });
       outcome.rows = [row];
-    } catch ({ status, message }) {
-      if (status === GONE) outcome.rows = [row];
-      else outcome.failed.push({ row, status, message });
+    } catch ({ status, message, etags, isRemoval }) {
+      outcome.failed.push({ row, id, topic, status, message, etags, isRemoval });
     }
   }
   return outcome;
@@ -108,8 +105,8 @@ async function removeMarks(row, marks) {
 
 /** Undo changes, and return the outcome. Those that failed for a passing reason can be undone again. */
 async function undoChanges(changes) {
-  const requestOf = (part) => ({ body: { changes: part.map(({ change }) => change) } });
-  const { failed } = await postInParts("v1/marks/undo", changes, CHANGES_PER_REQUEST, requestOf);
+  const post = (url, part) => write("POST", url, { body: { changes: part.map(({ change }) => change) } });
+  const { failed } = await postInParts("v1/marks/undo", changes, CHANGES_PER_REQUEST, post);
   const kept = new Set(failed.map(({ change }) => change));
   const rows = [...new Set(changes.filter(({ change }) => !kept.has(change)).map(({ row }) => row))];
   return { verb: "undone", rows, changes: failed.filter(isUnknown), failed };
@@ -126,19 +123,21 @@ export function useMarking(reload) {
   async function act(subjects, request) {
     if (subjects.every((subject) => used.has(subject))) return null;
     for (const subject of subjects) used.add(subject);
+    setOutcome({ isSaving: true });
     const result = await request();
     if (result.failed.length) for (const subject of subjects) used.delete(subject);
     setOutcome(result);
     reload();
     return result;
   }
-  async function replaceUnseen() {
-    const result = await storeMarks(outcome.failed.filter(isReplaceable), true);
+  async function override(conflicts) {
+    const edits = conflicts.map(({ etags, ...edit }) => ({ ...edit, seen: etags }));
+    const result = await (edits[0].isRemoval ? removeMarks(edits) : storeMarks(edits));
     const joined = ["rows", "marks", "changes", "notes"].map((name) => [
       name,
       [...new Set([...outcome[name], ...result[name]])],
     ]);
-    const failed = [...outcome.failed.filter((failure) => !isReplaceable(failure)), ...result.failed];
+    const failed = [...outcome.failed.filter((failure) => !isConflict(failure)), ...result.failed];
     return { ...result, ...Object.fromEntries(joined), failed };
   }
   return {
@@ -148,14 +147,13 @@ export function useMarking(reload) {
         rows.map(({ marks }) => marks),
         () => storeMarks(decisionsFor(rows, decision)),
       ),
-    unmark: (row, marks) => act(marks, () => removeMarks(row, marks)),
+    unmark: (row, marks) =>
+      act(marks, () => removeMarks(marks.map(({ id, topic, etag }) => ({ row, id, topic, seen: [etag] })))),
     undo: () => act([outcome], () => undoChanges(outcome.changes)),
-    replaceUnseen: () => act([outcome], replaceUnseen),
+    override: (conflicts) => act([outcome], () => override(conflicts)),
     dismiss: () => setOutcome({}),
   };
 }
-
-const isReplaceable = ({ status, body }) => status === CONFLICT && Boolean(body);
 
 /** Load the marks for rows that only have `mark_ids`, because Reopen must tell the marks of a row apart. */
 export function useMarksById(rows) {
@@ -296,24 +294,22 @@ export function MarkActions({ row, environment, query, marking, isHidden, canRes
 
 const Quoted = ({ row }) => html`“<bdi>${visible(titleOf(row).slice(0, TITLE_CHARACTERS))}</bdi>”`;
 
-/** Name each row for which an action has failed, with the reason. */
-function Failures({ failed, verb }) {
-  function line(failure) {
-    const { row, body, message } = failure;
-    const place = body && row.sources.length > 1 && html` in <bdi>${shortened(body.service ?? "no service")}</bdi>`;
-    return html`<li><${Quoted} row=${row} />${place} ${isUnknown(failure) ? "may not have been" : "was not"} ${verb}: ${visible(message)}</li>`;
-  }
-  return html`<div class="wrong" role="alert"><ul tabindex="0">${failed.map(line)}</ul></div>`;
+/** Prepare a failure for `EditFailures`, by naming its row. */
+function withSubject(failure) {
+  const { row, body } = failure;
+  const place = body && row.sources.length > 1 && html` in <bdi>${shortened(body.service ?? "no service")}</bdi>`;
+  return { ...failure, subject: html`<${Quoted} row=${row} />${place}`, mayBeDone: isUnknown(failure) };
 }
 
 /**
  * Say what the last action did, and offer to undo it. `subject` names the error; the default is its title. This takes
  * the focus, because the button that was pressed is about to disappear.
  */
-export function MarkOutcome({ marking: { outcome, undo, replaceUnseen, dismiss }, subject }) {
+export function MarkOutcome({ marking: { outcome, undo, override, dismiss }, subject }) {
   const { verb, rows, marks = [], changes, notes = [], failed } = outcome;
   const sentence = useRef(null);
   useLayoutEffect(() => sentence.current?.focus({ preventScroll: true }), [outcome]);
+  if (outcome.isSaving) return html`<div class="mark-outcome"><p ref=${sentence} tabindex="-1">Saving …</p></div>`;
   if (!verb) return null;
   function summary() {
     if (verb === "undone") return failed.length ? "The rest is undone." : "Undone.";
@@ -323,11 +319,10 @@ export function MarkOutcome({ marking: { outcome, undo, replaceUnseen, dismiss }
     return html`You ${verb} ${named}${marks.length > 0 && limitsOf(marks)}${surge}.`;
   }
   return html`<div class="mark-outcome">
-    ${failed.length > 0 && html`<${Failures} failed=${failed} verb=${verb} />`}
+    <${EditFailures} failures=${failed.map(withSubject)} verb=${verb} onOverride=${override} />
     <p ref=${sentence} tabindex="-1">
       <span>${rows.length > 0 && summary()} ${notes.map((note) => `${visible(note)} `)}</span>
       ${changes.length > 0 && html`<button type="button" onClick=${undo}>Undo</button> `}
-      ${failed.some(isReplaceable) && html`<button type="button" onClick=${replaceUnseen}>Replace their decision</button> `}
       <button type="button" aria-label="Dismiss" title="Dismiss" onClick=${dismiss}>×</button>
     </p>
   </div>`;

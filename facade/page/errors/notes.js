@@ -2,8 +2,9 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { moment, visible } from "../format.js";
-import { mayEdit } from "../requests.js";
-import { failureText, write } from "../writes.js";
+import { EditFailures, useEditing } from "../conflict.js";
+import { jsonOf, mayEdit } from "../requests.js";
+import { sendEdit } from "../writes.js";
 
 const NOTE_CHARACTERS = 500;
 
@@ -12,14 +13,28 @@ const distinct = (notes) => [
   ...new Map(notes.map((note) => [JSON.stringify([note.text, note.author]), note])).values(),
 ];
 
-async function storeNote({ kind, except, sources }, text) {
-  for (const { topic, service } of sources) {
-    await write("POST", `v1/notes?${new URLSearchParams({ topic })}`, { body: { kind, service, except, text } });
-  }
+/** Say what a colleague has written. The server's refusal does not quote a note. */
+async function explain({ etags }) {
+  const { notes } = await jsonOf("v1/notes");
+  const current = distinct(notes.filter(({ etag }) => etags.includes(etag)));
+  return current.map(({ author, text }) => `${author ?? "somebody"} has written “${text}” meanwhile`).join("; ");
 }
 
-async function deleteNotes(notes) {
-  for (const { id } of notes) await write("DELETE", `v1/notes/${id}`);
+/**
+ * Call `send` for each copy of a note, and then throw the failures together. So one conflict does not hide the next, and
+ * the user decides only once. Each failure has its `copy`.
+ */
+async function forEachCopy(copies, send) {
+  const failures = [];
+  for (const copy of copies) {
+    try {
+      await send(copy);
+    } catch (failure) {
+      failures.push(Object.assign(failure, { copy }));
+      if (failure.mayBeDone) break; // Each further request would wait as long again.
+    }
+  }
+  if (failures.length) throw new AggregateError(failures);
 }
 
 /** The notes in a row of the list. */
@@ -30,30 +45,55 @@ export function RowNotes({ notes = [] }) {
   );
 }
 
-function NoteForm({ page, onDone }) {
-  const notes = page.error_notes;
+function NoteForm({ page: latest, onDone }) {
+  // An edit replaces the notes that were shown when it began, even if the page is refreshed meanwhile.
+  const [{ kind, except, sources, error_notes: notes }] = useState(latest);
+  const [copies] = useState(() =>
+    sources.map(({ topic, service }) => {
+      const shown = notes.filter((note) => note.topic === topic && note.service === service);
+      return { topic, service, notes: shown, seen: shown.map(({ etag }) => etag) };
+    }),
+  );
   const [text, setText] = useState(notes[0]?.text ?? "");
-  const [{ isBusy, error }, setRequest] = useState({});
+  const editing = useEditing();
   const input = useRef(null);
   useLayoutEffect(() => input.current.focus(), []);
-  function send(request, verb) {
-    if (isBusy) return;
-    setRequest({ isBusy: true });
-    request().then(
-      () => onDone(true),
-      (failure) => setRequest({ error: failureText(failure, verb) }),
+  /** Send an edit of each copy. `conflicts` are those that the user has chosen to override. */
+  function send(verb, targets, conflicts, edit) {
+    if (editing.isBusy) return;
+    const seenOf = (target) => conflicts.find(({ copy }) => copy === target)?.etags ?? target.seen ?? [target.etag];
+    editing.attempt(verb, async () => {
+      if (verb === "saved" && !text.trim()) throw new Error("a note needs a text");
+      await forEachCopy(targets, (target) => edit(target, seenOf(target)));
+      onDone(true);
+    });
+  }
+  const save = (conflicts) =>
+    send("saved", copies, conflicts, async (copy, seen) => {
+      const { topic, service } = copy;
+      const body = { kind, service, except, text };
+      const { answer } = await sendEdit("POST", `v1/notes?${new URLSearchParams({ topic })}`, { seen, body, explain });
+      // If another copy fails, the next attempt finds the user's own note here.
+      Object.assign(copy, { notes: answer.notes, seen: answer.notes.map(({ etag }) => etag) });
+    });
+  const remove = (conflicts) =>
+    send(
+      "deleted",
+      copies.flatMap((copy) => copy.notes),
+      conflicts,
+      ({ id }, seen) => sendEdit("DELETE", `v1/notes/${id}`, { seen, explain }),
     );
-  }
-  function save(event) {
+  function submit(event) {
     event.preventDefault();
-    send(() => storeNote(page, text), "saved");
+    save([]);
   }
-  return html`<form class="note-form" onSubmit=${save} onKeyDown=${({ key }) => key === "Escape" && onDone(false)}>
+  const cancel = () => onDone(Boolean(editing.failures)); // After a conflict, the page has an outdated note.
+  return html`<form class="note-form" onSubmit=${submit} onKeyDown=${({ key }) => key === "Escape" && cancel()}>
     <input ref=${input} aria-label="Note" placeholder="Who works on it, or the link to a ticket" required maxlength=${NOTE_CHARACTERS} value=${text} onInput=${({ target }) => setText(target.value)} />
-    <button aria-disabled=${isBusy}>Save</button>
-    ${notes.length > 0 && html`<button type="button" aria-disabled=${isBusy} onClick=${() => send(() => deleteNotes(notes), "deleted")}>Delete note</button>`}
-    <button type="button" onClick=${() => onDone(false)}>Cancel</button>
-    ${error && html`<p class="wrong" role="alert">${error}</p>`}
+    <button aria-disabled=${editing.isBusy}>Save</button>
+    ${notes.length > 0 && html`<button type="button" aria-disabled=${editing.isBusy} onClick=${() => remove([])}>Delete note</button>`}
+    <button type="button" onClick=${cancel}>Cancel</button>
+    <${EditFailures} ...${editing} onOverride=${editing.verb === "saved" ? save : remove} />
   </form>`;
 }
 

@@ -3,7 +3,8 @@ import { useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { visible } from "../format.js";
 import { jsonOf, mayEdit } from "../requests.js";
-import { failureText, write } from "../writes.js";
+import { EditFailures, useEditing } from "../conflict.js";
+import { sendEdit } from "../writes.js";
 import { markText } from "./marks.js";
 
 /** Finding them reads the whole log, so they are loaded only when the user opens the list. */
@@ -12,10 +13,12 @@ export function UnmatchedMarks({ topic }) {
   const search = new URLSearchParams(topic ? { topic } : {});
   const fail = ({ message }) => setAnswer({ note: message });
   const load = () => jsonOf(`v1/marks?check=true&${search}`).then(setAnswer, fail);
-  const remove = ({ id, etag }) =>
-    write("DELETE", `v1/marks/${id}?${search}`, { seen: [etag] }).then(load, (error) =>
-      setAnswer({ note: failureText(error, "removed") }),
-    );
+  const editing = useEditing();
+  const [lastId, setLastId] = useState(null); // of the mark that was last to be removed
+  function remove(id, seen) {
+    setLastId(id);
+    editing.attempt("removed", () => sendEdit("DELETE", `v1/marks/${id}?${search}`, { seen }).then(load));
+  }
   const unmatched = marks?.filter((mark) => mark.matches_nothing);
   const advice = unmatched?.length
     ? "Their lines are gone, or an upgrade has corrected their kinds. Mark such an error again."
@@ -26,8 +29,9 @@ export function UnmatchedMarks({ topic }) {
     ${unmatched?.map(
       (mark) => html`<p key=${mark.id}>
         A kind of <bdi>${visible(mark.service ?? "no service")}</bdi>, ${markText(mark)}, matches nothing.
-        ${" "}${mayEdit() && html`<button type="button" onClick=${() => remove(mark)}>Remove</button>`}
+        ${" "}${mayEdit() && html`<button type="button" onClick=${() => remove(mark.id, [mark.etag])}>Remove</button>`}
       </p>`,
     )}
+    <${EditFailures} ...${editing} onOverride=${([{ etags }]) => remove(lastId, etags)} />
   </details>`;
 }

@@ -32,7 +32,7 @@ import { Stale } from "../stale.js";
 import { ServerErrors } from "../search/server-errors-button.js";
 import { TableView } from "../table/table.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
-import { LIST, sectionUrl, setsChartOrFields, showsChanges, showsList, upToDate, useView } from "./url-state.js";
+import { LIST, read, sectionUrl, setsChartOrFields, showsChanges, showsList, upToDate, useView } from "./url-state.js";
 
 const NARROW = matchMedia("(max-width: 50rem)"); // as in style.css: the field list covers the messages
 const TICK_MS = 1000; // how often a live chart moves its end to the present
@@ -248,14 +248,15 @@ function Live({ feed, counts, outage, onTurn }) {
 }
 
 /** The button and the dialog that make an alert of the view. Each opening starts with an empty form. */
-function AlertButton({ view, display }) {
+function AlertButton({ view, display, runTyped }) {
   const dialog = useRef(null);
   const [form, setForm] = useState(null);
   async function open() {
+    const shown = runTyped() ? read() : { view, display };
     dialog.current.showModal();
     setForm(
       await import("../alerts/rule-from-search.js").then(
-        ({ AlertMe }) => html`<${AlertMe} key=${{}} view=${view} display=${display} />`,
+        ({ AlertMe }) => html`<${AlertMe} key=${{}} ...${shown} />`,
         () => html`<p class="wrong">The form could not be loaded. Reload the page.</p>`,
       ),
     );
@@ -339,8 +340,8 @@ export function Explorer({ state }) {
       <${SearchBox} view=${view} topics=${topics} position=${mistake.position} input=${input} onHelp=${showSyntax} onSearch=${search} />
       <${Range} view=${view} onRange=${go} />
       ${!display.errors && html`<${Live} feed=${feed} counts=${counts} outage=${outage} onTurn=${turn} />`}
-      <${SavedButton} />
-      ${mayEdit() && html`<${AlertButton} view=${view} display=${display} />`}
+      <${SavedButton} runTyped=${runTyped} />
+      ${mayEdit() && html`<${AlertButton} view=${view} display=${display} runTyped=${runTyped} />`}
       ${state}
       <button type="button" class="menu" popovertarget="menu" aria-label="More">⋯</button>
       <div id="menu" popover="auto">

@@ -1,11 +1,21 @@
 // The dialog that saves the current search and lists the saved ones, and the opening of a link to one.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { isFinal } from "../requests.js";
-import { failureText } from "../writes.js";
+import { EditFailures, useEditing } from "../conflict.js";
 import { Dialog, html } from "../elements.js";
 import { visible } from "../format.js";
 import { loadOutline } from "../search/query-outline.js";
-import { currentSearch, expandLink, linkedName, linkOf, removeSearch, saveSearch, useSearches } from "./searches.js";
+import {
+  currentSearch,
+  expandLink,
+  linkedName,
+  linkOf,
+  openedVersion,
+  removeSearch,
+  saveSearch,
+  togglePin,
+  useSearches,
+} from "./searches.js";
 
 const RETRY_MS = 1000;
 const UNFILTERED = 8; // a longer list gets a filter
@@ -17,7 +27,7 @@ export function Query({ query, topic, view: { levels } }) {
   return html`<code class="saved-query" title=${text}>${text}</code>`;
 }
 
-function SaveForm({ searches, change }) {
+function SaveForm({ searches, change, onInput }) {
   const [typed, setTyped] = useState("");
   const [choice, setChoice] = useState(null); // whether to pin, once the user has chosen
   const input = useRef(null);
@@ -26,19 +36,25 @@ function SaveForm({ searches, change }) {
   const replaced = searches.find((search) => search.name === name);
   const isForbidden = replaced?.may_change === false;
   const pinned = choice ?? replaced?.pinned ?? false;
-  async function save() {
-    const search = currentSearch();
-    const { error } = await loadOutline(search.query);
-    if (error) throw error;
-    await saveSearch({ name, ...search, pinned, etag: replaced?.etag });
-    setTyped("");
+  const isPinned = useRef(pinned); // After a conflict, the list has a colleague's pin, which is kept.
+  isPinned.current = pinned;
+  function save(seen) {
+    async function request() {
+      const search = currentSearch();
+      const { error } = await loadOutline(search.query);
+      if (error) throw error;
+      await saveSearch({ name, ...search, pinned: isPinned.current }, seen);
+      setTyped("");
+      input.current?.focus();
+    }
+    const link = html`<a href=${linkOf(name)}>${new URL(linkOf(name), location.href).href}</a>`;
+    change("saved", request, { confirmation: html`Saved. Its link is ${link}`, override: save });
   }
   function submit(event) {
     event.preventDefault();
-    if (isForbidden) return;
-    change(save, "saved", html`Saved. Its link is <a href=${linkOf(name)}>${new URL(linkOf(name), location).href}</a>`);
+    if (!isForbidden) save([openedVersion(name)].filter(Boolean));
   }
-  return html`<form onSubmit=${submit}>
+  return html`<form onSubmit=${submit} onInput=${onInput}>
     <${Query} ...${currentSearch()} />
     <input ref=${input} type="text" aria-label="Name" placeholder="Name this search" required maxlength="100" autocomplete="off"
       pattern=" *[^.\\/ ][^\\/]*" title="A name without a slash or a leading dot, such as Slow checkouts"
@@ -50,51 +66,54 @@ function SaveForm({ searches, change }) {
 
 function Entry({ search, change }) {
   const { name, pinned } = search;
-  function remove() {
-    if (confirm(`Remove ${name} for everybody?`))
-      change(() => removeSearch(search), "removed", `Removed ${visible(name)}.`);
-  }
+  const remove = (seen) =>
+    change("removed", () => removeSearch(name, seen), { confirmation: `Removed ${visible(name)}.`, override: remove });
+  const askToRemove = () => confirm(`Remove ${name} for everybody?`) && remove([search.etag]);
   return html`<li>
     <a href=${linkOf(name)}><bdi>${visible(name)}</bdi><${Query} ...${search} /></a>
     ${
       search.may_change &&
-      html`<button type="button" aria-label=${`Pin ${name}`} aria-pressed=${pinned} onClick=${() => change(() => saveSearch({ ...search, pinned: !pinned }), "saved")}>${pinned ? "Pinned" : "Pin"}</button>
-    <button type="button" aria-label=${`Remove ${name}`} onClick=${remove}>Remove</button>`
+      html`<button type="button" aria-label=${`Pin ${name}`} aria-pressed=${pinned} onClick=${() => change("saved", () => togglePin(search))}>${pinned ? "Pinned" : "Pin"}</button>
+    <button type="button" aria-label=${`Remove ${name}`} onClick=${askToRemove}>Remove</button>`
     }
   </li>`;
 }
 
 function SavedSearches() {
   const { searches = [], error, reload } = useSearches();
-  const [{ confirmation, failure = error && visible(error.message) }, setResult] = useState({});
+  const editing = useEditing();
+  const [{ confirmation, override, listError = error?.message }, setResult] = useState({});
   const [filter, setFilter] = useState("");
-  /** Make a change, and read the list again. After a refusal, that shows what a colleague has changed. */
-  async function change(request, verb, text) {
-    const result = await request().then(
-      () => ({ confirmation: text }),
-      (reason) => ({ failure: failureText(reason, verb) }),
-    );
-    await reload().catch(({ message }) => {
-      result.failure ??= `The list is out of date: ${visible(message)}`;
+  /** Make a change, and read the list again. `result` has its `confirmation`, and how to `override` a conflict. */
+  function change(verb, request, result = {}) {
+    editing.attempt(verb, async () => {
+      const failure = await request().then(
+        () => null,
+        (reason) => reason,
+      );
+      const outdated = await reload().catch(({ message }) => `The list is out of date: ${message}`);
+      setResult({ ...result, listError: outdated, ...(failure && { confirmation: null }) });
+      if (failure) throw failure;
     });
-    setResult(result);
   }
   const shown = searches.filter(({ name, query }) => `${name} ${query}`.toLowerCase().includes(filter.toLowerCase()));
   return html`<div class="saved">
-    <${SaveForm} searches=${searches} change=${change} />
+    <${SaveForm} searches=${searches} change=${change} onInput=${editing.dismiss} />
     <p role="status">${confirmation}</p>
-    ${failure && html`<p class="wrong" role="alert">${failure}</p>`}
+    <${EditFailures} ...${editing} onOverride=${override && (([{ etags }]) => override(etags))} />
+    ${listError && !editing.failures && html`<p class="wrong" role="alert">${visible(listError)}</p>`}
     ${(filter || searches.length > UNFILTERED) && html`<input aria-label="Filter saved searches" placeholder="Filter" value=${filter} onInput=${({ target }) => setFilter(target.value)} />`}
     <ul>${shown.map((search) => html`<${Entry} key=${search.name} search=${search} change=${change} />`)}</ul>
     <p>Your team shares these searches. Pinned ones appear in the <a href="overview">overview</a>.</p>
   </div>`;
 }
 
-/** Each opening reads the list anew. */
-export function SavedButton() {
+/** Each opening reads the list anew. `runTyped` searches for a text that is only typed, so that it is what is saved. */
+export function SavedButton({ runTyped }) {
   const dialog = useRef(null);
   const [openings, setOpenings] = useState(0);
   function open() {
+    runTyped();
     dialog.current.showModal();
     setOpenings(openings + 1);
   }

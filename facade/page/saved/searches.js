@@ -1,19 +1,45 @@
 // Saved searches: the requests to /v1/searches, and the conversion between a search and the page's URL.
 import { useEffect, useState } from "preact/hooks";
 import { isFinal, jsonOf } from "../requests.js";
-import { ABSENT, write } from "../writes.js";
+import { sendEdit } from "../writes.js";
 
 const TIME = ["range", "from", "to", "id", "step"]; // the parameters of a URL that choose the time
 const NOT_IN_VIEW = ["q", "topic", "saved"];
+const OPENED_KEY = "threefold-opened-search:"; // in the session storage, before a name
 
 const pathOf = (name) => `v1/searches/${encodeURIComponent(name)}`;
 export const linkOf = (name) => `./?${new URLSearchParams({ saved: name })}`;
 const loadSearch = (name) => jsonOf(pathOf(name));
-export const removeSearch = ({ name, etag }) => write("DELETE", pathOf(name), { seen: [etag] });
 
-/** Store a search in place of the version `etag`, or as a new one. */
-export function saveSearch({ name, query, topic, view, pinned, etag = ABSENT }) {
-  return write("PUT", pathOf(name), { body: { query, topic, view, pinned }, seen: [etag] });
+/**
+ * The entity tag of the version that this tab has opened or saved last, or null. The address bar loses the name with
+ * the first edit, while the session storage outlasts edits, Back and reloads.
+ */
+export const openedVersion = (name) => sessionStorage.getItem(OPENED_KEY + name);
+const noteOpened = ({ name, etag }) => sessionStorage.setItem(OPENED_KEY + name, etag);
+
+function editSearch(method, name, seen, body) {
+  async function explain({ message }) {
+    const { query } = await loadSearch(name);
+    return `${message}. Its query is ${query ? `“${query}”` : "empty"}.`;
+  }
+  return sendEdit(method, pathOf(name), { seen, body, explain });
+}
+
+/** Store a search in place of a version that the user has `seen`, which is a list of entity tags. */
+export async function saveSearch({ name, query, topic, view, pinned }, seen) {
+  noteOpened((await editSearch("PUT", name, seen, { query, topic, view, pinned })).answer);
+}
+
+/** Pin or unpin a search of the list. That may be newer than the version that this tab has opened. */
+export async function togglePin({ name, query, topic, view, pinned, etag }) {
+  const { answer } = await editSearch("PUT", name, [etag], { query, topic, view, pinned: !pinned });
+  if (openedVersion(name) === etag) noteOpened(answer);
+}
+
+export async function removeSearch(name, seen) {
+  await editSearch("DELETE", name, seen);
+  sessionStorage.removeItem(OPENED_KEY + name);
 }
 
 /** `searches` by name, read whenever `round` changes; `reload` reads them again. They outlast the `error` of an outage. */
@@ -58,6 +84,7 @@ export const linkedName = () => new URLSearchParams(location.search).get("saved"
 export async function expandLink() {
   const time = [...new URLSearchParams(location.search)].filter(([name]) => TIME.includes(name));
   const search = await loadSearch(linkedName());
+  noteOpened(search);
   const parameters = parametersOf(search, time.length ? Object.fromEntries(time) : null);
   history.replaceState(null, "", `${linkOf(search.name)}&${parameters}`);
 }

@@ -111,7 +111,7 @@ def test_saving_a_rule_names_a_colleagues_change_and_then_keeps_both(page, host,
     expect(form.get_by_role("alert")).to_contain_text(re.compile("boss has changed.*query is now “nearly full”"))
     assert colleague.alert("disk")["cooldown"] is None
 
-    button(form, "Save changes").click()
+    button(form, "Replace their version").click()
     expect(form).to_have_count(0)
     rule = colleague.alert("disk")
     assert ("nearly full", "10m") == (rule["query"], rule["cooldown"])
@@ -139,7 +139,7 @@ def test_the_form_outlasts_the_removal_of_its_rule_and_restores_it_only_when_ask
     expect(form.get_by_role("alert")).to_contain_text("has been removed")
     assert [] == colleague.alerts()
 
-    button(form, "Save changes").click()
+    button(form, "Save it anew").click()
     expect(form).to_have_count(0)
     assert "my careful work" == colleague.alert("disk")["query"]
 
@@ -148,7 +148,8 @@ def test_the_form_outlasts_the_removal_of_its_rule_and_restores_it_only_when_ask
 def test_a_saved_search_that_a_colleague_has_changed_is_kept(page, host, colleague, action):
     colleague.save_search("slow", "ms>100")
     page.on("dialog", lambda question: question.accept())
-    page.goto(url(host, q="ms>200"))
+    page.goto(url(host, saved="slow"))
+    search(page, "ms>200")
     button(page, "Saved").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_role("textbox", name="Name").fill("slow")

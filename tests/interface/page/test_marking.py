@@ -84,7 +84,7 @@ def test_a_decision_that_the_page_has_not_shown_is_replaced_only_on_request(team
     expect(team.outcome).to_contain_text("somebody ignored it")
     assert unseen == team.marks()
 
-    team.button("Replace their decision").click()
+    team.button("Replace their version").click()
     expect(team.outcome).to_contain_text("You resolved")
     team.button("Undo").click()
     expect(team.outcome).to_contain_text("Undone")

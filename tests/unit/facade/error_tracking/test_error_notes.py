@@ -64,6 +64,67 @@ def test_a_note_stays_when_its_row_is_merged_and_leaves_other_rows_alone(system,
         assert expected == [note["text"] for note in page["error_notes"]]
 
 
+def seen(*tags):
+    return {"If-Match": ", ".join(f'"{tag}"' for tag in tags)}
+
+
+def test_with_if_match_only_the_version_that_was_seen_is_replaced_or_deleted(system, http):
+    fail(system)
+    [first] = write(http, "first", headers=seen("none")).json["notes"]
+    assert 412 == write(http, "unaware", headers=seen("none")).status_code
+    [second] = write(http, "second", headers=seen(first["etag"])).json["notes"]
+    path = f"/v1/notes/{first['id']}"
+
+    outdated = seen(first["etag"])
+    for refusal in (write(http, "late", headers=outdated), http.simulate_delete(path, headers=outdated)):
+        assert (412, [second["etag"]]) == (refusal.status_code, refusal.json["etags"])
+        assert "second" not in refusal.text
+    assert {"disk full": ["second"]} == notes_by_row(http)
+
+    [repeated] = write(http, "second", headers=outdated).json["notes"]  # as after a lost response
+    assert 204 == http.simulate_delete(path, headers=seen(repeated["etag"])).status_code
+    assert ["none"] == write(http, "late", headers=seen(repeated["etag"])).json["etags"]
+
+
+def test_the_etag_of_a_note_says_nothing_about_its_text(system, http, monkeypatch):
+    fail(system)
+    now_ms = ids.now_ms()
+    monkeypatch.setattr(ids, "now_ms", lambda: now_ms)
+    [secret] = write(http, "the PIN is 1234").json["notes"]
+    http.simulate_delete(f"/v1/notes/{secret['id']}")
+
+    [other] = write(http, "something else").json["notes"]
+    [next_version] = write(http, "in the same millisecond").json["notes"]
+
+    assert secret["etag"] == other["etag"]
+    assert other["etag"] != next_version["etag"]
+
+
+@pytest.mark.parametrize(("theirs", "mine"), [("ann", "<*>"), ("<*>", "ann")])
+def test_if_match_also_guards_a_note_that_is_shown_through_a_merged_kind(system, http, theirs, mine):
+    for name in ("ann", "bob", "eve", "joe", "kim"):
+        fail(system, f"cannot notify user {name} today")
+    write(http, "unrelated")
+    [note] = write(http, "theirs", f"cannot notify user {theirs} today").json["notes"]
+    kind = f"cannot notify user {mine} today"
+
+    assert [note["etag"]] == write(http, "mine", kind, headers=seen("none")).json["etags"]
+    assert 200 == write(http, "mine", kind, headers=seen(note["etag"])).status_code
+
+
+def test_a_conflict_in_one_topic_stores_the_note_in_none(system):
+    http = system.http(topics=["web", "audit"])
+    for topic in ("web", "audit"):
+        fail(system, topic=topic)
+    tags = [note["etag"] for note in write(http, "everywhere").json["notes"]]
+    write(http, "theirs", query="?topic=web")
+
+    refusal = write(http, "mine", headers=seen(*tags))
+
+    assert {"disk full": ["theirs", "everywhere"]} == notes_by_row(http)
+    assert 2 == len(write(http, "mine", headers=seen(*refusal.json["etags"])).json["notes"])
+
+
 def test_a_token_sees_and_writes_only_the_notes_of_its_topics(system, tmp_path):
     scopes = (Scope.READ, Scope.EDIT)
     listed = [Token("ann", scopes, digest_of("ann"), ("web",)), Token("root", scopes, digest_of("root"), None)]
