@@ -576,6 +576,8 @@ def page(host, labels):
 def stored(host, labels):
     """What users see of all that `store` has stored."""
     seen = {f"{path} {query}": complete(host, path, query) for path, query in READS}
+    for note in seen["/v1/notes {}"]["notes"]:
+        note.pop("etag", None)  # It is not stored, and the previous release does not show it.
     for label in labels:
         seen[f"{label} key"] = post_keyed(host, label)
         shared = {"query": "failed", "topic": "audit", "notify": "ops"}  # Storing it needs the scope `edit`.

@@ -146,9 +146,9 @@ class StoredObjects:
             assert 200 == self._status_with_dsn_key("valid")
             assert 401 == self._status_with_dsn_key("revoked")
 
-        for stored, shown in zip(self._marks, self._cluster.get("/v1/marks")["marks"], strict=True):
-            assert stored.items() <= shown.items()
-        assert self._notes == self._cluster.get("/v1/notes")["notes"]
+        for name, objects in {"marks": self._marks, "notes": self._notes}.items():
+            for stored, shown in zip(objects, self._cluster.get(f"/v1/{name}")[name], strict=True):
+                assert stored.items() <= shown.items()
         if self._marks:
             assert [OPEN_KIND] == self._kinds("open"), self._kinds("open")
             assert 2 == len(self._kinds("hidden"))

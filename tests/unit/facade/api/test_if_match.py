@@ -27,7 +27,7 @@ def test_a_stale_change_is_refused_with_what_has_changed(http, path, body, chang
 
     for refused in (put({"query": "timeout"}, seen), http.simulate_delete(path, headers={"If-Match": seen})):
         assert 412 == refused.status_code
-        assert f"in: {next(iter(change))};" in refused.json["message"]
+        assert refused.json["message"].endswith(f"in: {next(iter(change))}")
     assert 412 == put({"query": "timeout"}, "nonsense").status_code
     current = http.simulate_get(path)
     assert "level>=error" == current.json["query"]
