@@ -15,7 +15,7 @@ export const isUnknown = ({ status }) => !status || status >= 500;
  * Save or remove a rule, a saved search, a mark or a note, and return what `write` does. `seen` has the entity tags of
  * the versions that the user has seen, and is empty if they have seen none. The server refuses to change any other.
  *
- * The error of such a conflict has the `etags` of the current version. `explain` may resolve to a better message for it.
+ * The error of such a conflict has the `etags` of the current version. `explain` may resolve to a better message.
  */
 export async function sendEdit(method, url, { seen, body, explain }) {
   const isRemoval = method === "DELETE";

@@ -130,7 +130,7 @@ export function RuleForm({ initial: opened, destinations, onSaved }) {
     return `${changesText(opened, current)}. The form has that now, except where you have changed the same.`;
   }
   function save(seen) {
-    editing.attempt("saved", async () => {
+    return editing.attempt("saved", async () => {
       if (!notify.length) throw new Error("choose at least one destination");
       const body = { ...(await finalRule()), notify };
       await sendEdit("PUT", `v1/alerts/${values.name}`, { seen, body, explain: catchUp });
@@ -139,7 +139,7 @@ export function RuleForm({ initial: opened, destinations, onSaved }) {
   }
   function submit(event) {
     event.preventDefault();
-    save(isNew ? [] : [opened.etag]);
+    return save(isNew ? [] : [opened.etag]);
   }
   return html`<form class="rule" ref=${form} onSubmit=${submit}>
     ${isNew && html`<label>Name <input required maxlength="64" pattern="[A-Za-z0-9][A-Za-z0-9._\\-]*" title="Letters, digits, dots, hyphens and underscores, such as many-5xx" ...${bound("name")} /></label>`}

@@ -87,7 +87,7 @@ async function storeMarks(decisions) {
   };
 }
 
-/** Remove marks, each given as its `row`, `id`, `topic` and the version that the user has `seen`. Returns the outcome. */
+/** Remove marks, each with its `row`, `id`, `topic` and the version that was `seen`. Returns the outcome. */
 async function removeMarks(removals) {
   const outcome = { verb: "reopened", rows: [], marks: [], changes: [], notes: [], failed: [] };
   for (const { row, id, topic, seen } of removals) {

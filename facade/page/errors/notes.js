@@ -21,8 +21,8 @@ async function explain({ etags }) {
 }
 
 /**
- * Call `send` for each copy of a note, and then throw the failures together. So one conflict does not hide the next, and
- * the user decides only once. Each failure has its `copy`.
+ * Call `send` for each copy of a note, and then throw the failures together. So one conflict does not hide the next,
+ * and the user decides only once. Each failure has its `copy`.
  */
 async function forEachCopy(copies, send) {
   const failures = [];
