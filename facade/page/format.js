@@ -10,6 +10,9 @@ const DATE = {
   second: "2-digit",
 };
 
+const ALL_DIGITS = 17; // No float needs more significant digits.
+const NOISE = { floatDigits: 15, trustedDigits: 13, fewestDigits: 6, tiny: 1e-9 };
+
 const LOCAL_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 const UTC_KEY = "threefold-utc"; // in the local storage
 
@@ -31,6 +34,13 @@ export function zoneOffset(time) {
 /** Date and time in the chosen time zone, such as "2026-12-22T06:45:00.000". */
 export function wallTime(time) {
   return new Date(new Date(time).getTime() + zoneOffset(time)).toISOString().slice(0, -1);
+}
+
+/** A time in RFC 3339 as the chosen zone has it, with its offset at that time: "2027-01-06T00:00:00.000+05:30". */
+export function zonedTime(time) {
+  const offset = zoneOffset(time);
+  const distance = new Date(Math.abs(offset)).toISOString().slice(11, 16);
+  return wallTime(time) + (offset ? `${offset < 0 ? "-" : "+"}${distance}` : "Z");
 }
 
 /**
@@ -58,6 +68,32 @@ export function amount(value, digits = 3) {
   const significant = Math.max(digits, Math.abs(value).toFixed().length);
   amountFormats[significant] ??= new Intl.NumberFormat("en", { maximumSignificantDigits: significant });
   return amountFormats[significant].format(value);
+}
+
+/**
+ * A number by the `precision` of its column in the outline of a query: "exact", "float" or "rounded". Only the last is
+ * cut to about `digits` significant digits.
+ */
+export function precise(value, precision, digits) {
+  if (precision === "exact") return amount(value, ALL_DIGITS);
+  return precision === "float" ? amount(withoutNoise(value), ALL_DIGITS) : amount(value, digits);
+}
+
+/** A number with all its digits, for the tooltip of one that `precise` has written. */
+export const unrounded = (value, precision) => precise(value, precision === "float" ? precision : "exact");
+
+/** The precision of a statistic of /v1/counts, such as "max" or "p95". */
+export const precisionOf = (statistic) => (["sum", "min", "max"].includes(statistic) ? "exact" : "rounded");
+
+/** This is a copy of the rule in scripts/shared/shown_numbers.py, which explains it; a test compares both. */
+function withoutNoise(value) {
+  const rounded = (digits) => Number(value.toPrecision(digits));
+  if (Number.isInteger(value) || rounded(NOISE.trustedDigits) === value) return value;
+  for (let digits = NOISE.floatDigits; digits >= NOISE.fewestDigits; digits -= 1) {
+    const hasRun = rounded(digits) === rounded(digits - 3);
+    if (hasRun && Math.abs(value) < 10 ** (digits - 3)) return rounded(digits);
+  }
+  return Math.abs(value) < NOISE.tiny ? 0 : rounded(NOISE.floatDigits);
 }
 
 export function milliseconds(value) {

@@ -631,6 +631,10 @@ class Client:
             "POST", self._path("table"), body, headers, timeout_s=timeout_s, is_patient=False
         )[0]
 
+    def find_outline(self, query: str) -> dict[str, Any]:
+        """The JSON of `GET /v1/outline`, which describes the stages of a query and the columns of its table."""
+        return self._connection.answer("GET", self._path("outline", {"q": query}))[0]
+
     def find_fields(self, query: Parameters) -> dict[str, Any]:
         """As `fields`, with the parameters and the JSON of `GET /v1/fields`."""
         return self._connection.answer("GET", self._path("fields", query))[0]

@@ -66,6 +66,9 @@ class OutlinedColumn(Struct, frozen=True):
     is_step: Annotated[bool, Meta(description="It has the starts of steps of time")]
     source: Annotated[str | None, Meta(description="The field or dimension of `search` whose values it has")]
     when_quiet: Annotated[float | None, Meta(description="Its value in a step without messages")]
+    precision: Annotated[
+        str, Meta(description="Show its numbers `exact`, without the noise of a `float` formula, or `rounded`")
+    ]
 
 
 class OutlinedSeries(Struct, frozen=True):
@@ -227,6 +230,7 @@ def _outline_column(name: str, column: ColumnType) -> OutlinedColumn:
         is_step=column.is_step,
         source=column.source if isinstance(column.source, str) else None,
         when_quiet=column.when_quiet,
+        precision=column.precision.name.lower(),
     )
 
 

@@ -1,13 +1,18 @@
 """The arithmetic operators of formulas: `+`, `-`, `*`, `/` and `%`. Their precedence is defined by the parser."""
 
 import math
+from collections.abc import Sequence
 
 from common.query.arrow.lazy_imports import Column, columns, pc
 from common.query.functions.base import Input, ScalarFunction
+from common.query.pipelines.column_types import Precision
 
 
 class _Operator(ScalarFunction):
     inputs = (Input.NUMBER, Input.NUMBER)
+
+    def precision_of(self, operands: Sequence[Precision]) -> Precision:
+        return max(Precision.FLOAT, *operands)
 
 
 class Plus(_Operator):
@@ -52,6 +57,9 @@ class Divide(_Operator):
     """Divides. A division by zero has no result."""
 
     name = "/"
+
+    def precision_of(self, _operands: Sequence[Precision]) -> Precision:
+        return Precision.ROUNDED
 
     def of_cells(self, left: float, right: float) -> float:
         return left / right

@@ -18,7 +18,7 @@ from typing import Any, ClassVar, NamedTuple, Self
 
 from common.query.arrow.lazy_imports import Column, columns, pa, pc
 from common.query.conditions.condition_tree import EXACT_FLOATS, ValueKind
-from common.query.pipelines.column_types import NUMBERS, Cell, ColumnType, Kind, Timeframe
+from common.query.pipelines.column_types import NUMBERS, Cell, ColumnType, Kind, Precision, Timeframe
 
 CUSTOM = "custom"  # the kernel of the parts of a state that an aggregate merges itself
 
@@ -97,6 +97,10 @@ class ScalarFunction(Function, CellFunction):
     inputs: ClassVar[tuple[Input, ...]] = (Input.NUMBER,)
     reads_as: ClassVar[ValueKind | None] = None
     keeps_unit: ClassVar[bool] = False
+
+    def precision_of(self, operands: Sequence[Precision]) -> Precision:
+        """The precision of its result, given those of its operands."""
+        return max(operands, default=Precision.EXACT)
 
 
 class Groups:
@@ -180,6 +184,7 @@ class AggregateFunction(Function):
         reads_numbers: its values are read as numbers. Otherwise they are passed as they are.
         without_values: its result for a group that has no values.
         when_quiet: its result for a step of time that `fill` adds.
+        precision: that of its result, if its values are exact.
         ignores_zeros: additional rows with the value 0 would hardly change its result.
         needs_range: its result depends on the length of the step or of the range.
         picks_row: its result is the value of one row, which is chosen by its position.
@@ -196,6 +201,7 @@ class AggregateFunction(Function):
     reads_numbers: ClassVar[bool] = True
     without_values: ClassVar[float | None] = None
     when_quiet: ClassVar[float | None] = None
+    precision: ClassVar[Precision] = Precision.EXACT
     ignores_zeros: ClassVar[bool] = False
     needs_range: ClassVar[bool] = False
     picks_row: ClassVar[bool] = False

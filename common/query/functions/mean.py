@@ -3,6 +3,7 @@
 from common.query.arrow.lazy_imports import Column
 from common.query.functions.base import Finishing, State
 from common.query.functions.sum import ExactSum, Sum
+from common.query.pipelines.column_types import Precision
 
 
 class Mean(Sum):
@@ -18,6 +19,7 @@ class Mean(Sum):
     aliases = ("avg",)
     foreign_names = ("average",)
     when_quiet = None
+    precision = Precision.ROUNDED
     ignores_zeros = False
     merges = {**Sum.merges, "count": "sum"}
     partial = "sum"

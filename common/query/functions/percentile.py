@@ -17,7 +17,7 @@ from common.query.arrow.lazy_imports import Column, pa, pc
 from common.query.functions.base import Accumulator, ListAggregate, SlidingAccumulator
 from common.query.grouping import percentile_sketch
 from common.query.grouping.percentile_sketch import PERCENT
-from common.query.pipelines.column_types import ColumnType
+from common.query.pipelines.column_types import ColumnType, Precision
 
 
 class Points(Accumulator):
@@ -182,6 +182,7 @@ class Percentile(ListAggregate):
     """The lowest number that a share of all numbers does not exceed: the nearest rank, without interpolation."""
 
     name = "percentile"
+    precision = Precision.ROUNDED
     usage = "p50(x), p99.9(x)"
     summary = "the lowest number that this percentage of the numbers does not exceed"
     example = "| stats p50(took), p99.9(took)"

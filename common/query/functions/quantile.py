@@ -5,7 +5,7 @@ import math
 from common.query.arrow.lazy_imports import Column, pa, pc
 from common.query.functions.base import ListAggregate
 from common.query.functions.percentile import Points, RankedGroups, SlidingPoints
-from common.query.pipelines.column_types import ColumnType
+from common.query.pipelines.column_types import ColumnType, Precision
 
 
 class Quantile(ListAggregate):
@@ -15,6 +15,7 @@ class Quantile(ListAggregate):
     """
 
     name = "quantile"
+    precision = Precision.ROUNDED
     may_sketch = True
     accumulator = Points
     sliding_accumulator = SlidingPoints

@@ -3,7 +3,7 @@
 from common.query.arrow.lazy_imports import Column, pa, pc
 from common.query.functions.base import Accumulator, Finishing, State
 from common.query.functions.sum import Sum
-from common.query.pipelines.column_types import NUMBERS, ColumnType, Timeframe
+from common.query.pipelines.column_types import NUMBERS, ColumnType, Precision, Timeframe
 
 
 class Rate(Sum):
@@ -21,6 +21,7 @@ class Rate(Sum):
     needs_range = True
     counts_rows = True
     without_values = 0
+    precision = Precision.ROUNDED
     accumulator = Accumulator  # that of Sum does not know the seconds
 
     def result_type(self, _value: ColumnType) -> ColumnType:

@@ -1,10 +1,12 @@
 """The functions `abs`, `floor`, `ceil` and `round`, and the internal rounding to the buckets of a sketch."""
 
 import math
+from collections.abc import Sequence
 
 from common.query.arrow.lazy_imports import Column, pc
 from common.query.functions.base import ScalarFunction
 from common.query.grouping import percentile_sketch
+from common.query.pipelines.column_types import Precision
 from common.query.pipelines.expressions import Arithmetic, Constant, Formula
 from common.query.syntax.stage_arguments import FunctionWithSyntax, StageParser
 
@@ -25,7 +27,12 @@ class Abs(ScalarFunction):
         return pc.abs(numbers)
 
 
-class Floor(ScalarFunction):
+class _ToWholeNumber(ScalarFunction):
+    def precision_of(self, _operands: Sequence[Precision]) -> Precision:
+        return Precision.EXACT
+
+
+class Floor(_ToWholeNumber):
     """Rounds down."""
 
     name = "floor"
@@ -41,7 +48,7 @@ class Floor(ScalarFunction):
         return pc.floor(numbers)
 
 
-class Ceil(ScalarFunction):
+class Ceil(_ToWholeNumber):
     """Rounds up."""
 
     name = "ceil"
@@ -57,7 +64,7 @@ class Ceil(ScalarFunction):
         return pc.ceil(numbers)
 
 
-class Round(FunctionWithSyntax):
+class Round(FunctionWithSyntax, _ToWholeNumber):
     """Rounds to a whole number. The parser scales the number for further decimals."""
 
     name = "round"

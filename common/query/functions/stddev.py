@@ -10,6 +10,7 @@ from typing import Self
 
 from common.query.arrow.lazy_imports import Column, pa, pc
 from common.query.functions.base import CUSTOM, Accumulator, Finishing, Groups, State, StateAggregate
+from common.query.pipelines.column_types import Precision
 
 DIGITS = 14  # significant ones of the result; further ones would depend on the order in which states are merged
 
@@ -47,6 +48,7 @@ class Variance(StateAggregate):
     """The variance of a whole population."""
 
     name = "variance"
+    precision = Precision.ROUNDED
     merges = dict.fromkeys(("count", "origin", "mean", "squares"), CUSTOM)
     accumulator = Spread
     takes_partials = False

@@ -51,8 +51,8 @@ class AddTotal(TableStage, frozen=True):
         return (self.name,)
 
     def update(self, schema: Schema) -> None:
-        unit = expressions.type_of(self.value, schema).unit
-        schema.columns[self.name] = ColumnType(Kind.NUMBER, unit, is_shown=False)
+        added = expressions.type_of(self.value, schema)
+        schema.columns[self.name] = ColumnType(Kind.NUMBER, added.unit, is_shown=False, precision=added.precision)
 
     def apply(self, table: WholeTable) -> None:
         """Sum the value over the table, or over each time step, and write that sum into every row."""

@@ -58,6 +58,14 @@ class Unit(enum.Enum):
     LEVEL = "level"
 
 
+class Precision(enum.IntEnum):
+    """Which digits of a column's numbers are worth showing to a person. A result is no better than its worst input."""
+
+    EXACT = enum.auto()  # All of them: the numbers are stored values, counts, or exact sums.
+    FLOAT = enum.auto()  # All but the noise of a formula's floats, which makes 0.30000000000000004 of 0.1 + 0.2.
+    ROUNDED = enum.auto()  # The first few: the numbers are means, percentiles, rates or other quotients.
+
+
 class ColumnType(NamedTuple):
     """What is known about a column before the query runs.
 
@@ -76,6 +84,7 @@ class ColumnType(NamedTuple):
     is_step: bool = False
     when_quiet: float | None = None
     is_shown: bool = True
+    precision: Precision = Precision.EXACT
 
 
 TEXTS = ColumnType(Kind.TEXT)

@@ -13,7 +13,7 @@ from common.query import functions
 from common.query.conditions import condition_tree
 from common.query.conditions.condition_tree import EVERYTHING, Builtin, Condition, Subject, Unreadable
 from common.query.functions.base import AggregateFunction, Input, ScalarFunction
-from common.query.pipelines.column_types import NUMBERS, ColumnType, Kind, Name, PlanNode, Schema, Unit
+from common.query.pipelines.column_types import NUMBERS, ColumnType, Kind, Name, PlanNode, Precision, Schema, Unit
 
 _FunctionName = Annotated[str, Meta(max_length=64)]
 
@@ -87,7 +87,10 @@ class Aggregate(PlanNode, frozen=True):
     def result_type(self, schema: Schema) -> ColumnType:
         function = self.implementation()
         value = type_of(self.value, schema) if self.value else NUMBERS
-        return function.result_type(value)._replace(when_quiet=function.when_quiet)
+        # A count is exact, whatever it counts.
+        inherited = value.precision if function.reads_numbers or function.picks_row else Precision.EXACT
+        precision = max(function.precision, inherited)
+        return function.result_type(value)._replace(when_quiet=function.when_quiet, precision=precision)
 
 
 class Dimension(PlanNode, frozen=True):
@@ -137,6 +140,19 @@ def type_of(formula: Formula, schema: Schema) -> ColumnType:
         if len(units) == 1:
             return function.result._replace(unit=units.pop())
     return function.result
+
+
+def precision_of(formula: Formula, schema: Schema) -> Precision:
+    """Return the precision of a formula's result."""
+    if isinstance(formula, Value):
+        return schema.type_of(formula.source).precision
+    if isinstance(formula, Constant):
+        return Precision.EXACT
+    operands = [precision_of(operand, schema) for operand in formula.operands]
+    divisor = formula.operands[-1]
+    if formula.function == "/" and isinstance(divisor, Constant) and f"{divisor.number:e}".startswith("1.000000e"):
+        return max(Precision.FLOAT, *operands)  # A power of ten only moves the point, as in `cents / 100`.
+    return _scalar(formula.function).precision_of(operands)
 
 
 def mixes_units(formula: Formula, schema: Schema) -> bool:

@@ -55,7 +55,8 @@ class Math(RowStage, frozen=True):
 
     def update(self, schema: Schema) -> None:
         unit = expressions.type_of(self.formula, schema).unit
-        schema.columns[self.name] = ColumnType(Kind.NUMBER, unit) if self._gives_number else TEXTS
+        numbers = ColumnType(Kind.NUMBER, unit, precision=expressions.precision_of(self.formula, schema))
+        schema.columns[self.name] = numbers if self._gives_number else TEXTS
 
     def apply(self, rows: Rows) -> None:
         rows.write(self.name, rows.evaluate(self.formula, self.name, as_number=self._gives_number))

@@ -15,7 +15,7 @@ from common.query.conditions.condition_tree import EVERYTHING, Condition, Subjec
 from common.query.functions.base import AggregateFunction
 from common.query.grouping.time_buckets import EXAMPLES, parse_step
 from common.query.pipelines import expressions
-from common.query.pipelines.column_types import COLUMNS, TIME, Schema, SortKey
+from common.query.pipelines.column_types import COLUMNS, TIME, Precision, Schema, SortKey
 from common.query.pipelines.expressions import Aggregate, Dimension, Value
 from common.query.pipelines.stage_row_interfaces import WholeTable
 from common.query.stages.base import Stage, TableStage
@@ -99,7 +99,10 @@ class Stats(TableStage, frozen=True):
         for place, dimension in enumerate(self.by):
             column = expressions.type_of(dimension.value, schema)
             is_step = column.is_step or makes_steps(dimension, schema)
-            columns[dimension.name] = column._replace(dimension=place, is_step=is_step, when_quiet=None, is_shown=True)
+            precision = min(column.precision, Precision.FLOAT)  # Rounding would make different groups look alike.
+            columns[dimension.name] = column._replace(
+                dimension=place, is_step=is_step, when_quiet=None, is_shown=True, precision=precision
+            )
         for aggregate in self.aggregates:
             columns[aggregate.name] = aggregate.result_type(schema)
         if len(columns) < len(self.by) + len(self.aggregates):

@@ -47,7 +47,7 @@ function OpenErrors({ counts }) {
   const { answer, error } = useAnswer(counts, "open errors", (get) => get(errorsUrl(counts.view, { top: 1 })));
   if (error) return html`<p class="wrong" role="alert">${visible(error)}</p>`;
   const name = answer?.approximate ? "open errors, at least" : "open errors";
-  return html`<${Numbers} names=${[name]} values=${[answer?.occurrences ?? null]} />`;
+  return html`<${Numbers} columns=${[{ name }]} values=${[answer?.occurrences ?? null]} />`;
 }
 
 /** `view` has its outline. `onRange` gets a range that was dragged over. */
@@ -61,7 +61,7 @@ export function Tile({ view, display: saved, onRange }) {
     <${Stale} reason=${counts.outage} />
     ${table && html`<${TableView} counts=${counts} table=${table} display=${display} go=${go} limit=${ROWS} />`}
     ${display.errors && html`<${OpenErrors} counts=${counts} />`}
-    ${!table && !display.errors && !display.of && html`<${Numbers} names=${["messages"]} values=${[counts.done ? counts.total() : null]} />`}
+    ${!table && !display.errors && !display.of && html`<${Numbers} columns=${[{ name: "messages" }]} values=${[counts.done ? counts.total() : null]} />`}
     <p class="charted">${visible(subjectOf(table, display))}${counts.scale && ` per ${chartedStep(counts, table)}`}</p>
     <${Graph} counts=${counts} table=${table} display=${display} go=${go} onRange=${onRange} />
     <${Unmatched} counts=${counts} table=${table} />

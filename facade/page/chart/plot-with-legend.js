@@ -4,7 +4,7 @@ import { Plot } from "./plot.js";
 import { changeText, SERIES } from "./change-detection.js";
 import { html } from "../elements.js";
 import { useFailures } from "./failure-counts.js";
-import { number, visible } from "../format.js";
+import { number, unrounded, visible } from "../format.js";
 import { LEVELS } from "./level-legend.js";
 import { withUnit } from "./values-with-units.js";
 import { useAnswer } from "../log/refresh.js";
@@ -30,8 +30,9 @@ function useSeries(counts, table, display) {
   return loaded.stale && !isRefreshing ? {} : loaded;
 }
 
-function Key({ series: { name, kind, total, term, change }, unit, onTerm, onPoint }) {
-  const content = html`<${Value} value=${name} /> <b>${total !== null && withUnit(total, unit)}</b>
+function Key({ series: { name, kind, total, term, change }, unit, precision, onTerm, onPoint }) {
+  const hasTotal = total !== null;
+  const content = html`<${Value} value=${name} /> <b title=${hasTotal ? unrounded(total, precision) : null}>${hasTotal && withUnit(total, unit, precision)}</b>
     ${change && html` <em>${changeText(change)}</em>`}`;
   return html`<li class=${kind} onPointerEnter=${() => onPoint(name)} onPointerLeave=${() => onPoint(null)}
     onfocusin=${() => onPoint(name)} onfocusout=${() => onPoint(null)}>${
@@ -44,11 +45,12 @@ function Key({ series: { name, kind, total, term, change }, unit, onTerm, onPoin
 /** Says how many of the groups are drawn, and offers the rest. */
 function Coverage({ answer: { drawn, available, groups, hasMore }, allSeries, go }) {
   if (drawn === groups && groups <= SERIES && !hasMore) return null;
+  const isComplete = allSeries || drawn === available;
   const more = `Show ${available === groups && !hasMore ? "all " : ""}${number(available)}`;
   return html`<p class="coverage">
     ${number(drawn)} of ${hasMore && "over "}${number(groups)} series.
-    ${allSeries && (hasMore || drawn < groups) && " Narrow the search to see the others."}
-    <button type="button" onClick=${() => go({ allSeries: !allSeries })}>${allSeries ? "Show fewer" : more}</button>
+    ${isComplete && (hasMore || drawn < groups) && " Narrow the search to see the others."}
+    ${available > SERIES && html`<button type="button" onClick=${() => go({ allSeries: !allSeries })}>${allSeries ? "Show fewer" : more}</button>`}
   </p>`;
 }
 
@@ -74,13 +76,13 @@ export function Graph({ counts, table, fields = [], changes, display, go, onRang
     ${
       problem || !bars.length
         ? html`<div class="bars"><div class="plot">${problem && html`<p class="wrong" role="alert">${problem}</p>`}</div><div class="ticks"></div></div>`
-        : html`<${Plot} subject="${number(counts.total())} messages" step=${counts.scale.step} ...${counts.steps(answer?.step)} series=${series} unit=${answer?.unit} pointed=${pointed}
+        : html`<${Plot} subject="${number(counts.total())} messages" step=${counts.scale.step} ...${counts.steps(answer?.step)} series=${series} unit=${answer?.unit} precision=${answer?.precision} pointed=${pointed}
             lanes=${failures.lanes} changes=${changes} releases=${releases} isLines=${Boolean(answer?.measure)} isBusy=${!counts.done || Boolean(split && !answer)} onRange=${narrow} />`
     }
     ${
       split &&
       html`<ul class="keys" aria-label="Series" tabindex="0">
-      ${series.map((line) => html`<${Key} series=${line} unit=${answer.unit} onTerm=${onTerm} onPoint=${setPointed} />`)}
+      ${series.map((line) => html`<${Key} series=${line} unit=${answer.unit} precision=${answer.precision} onTerm=${onTerm} onPoint=${setPointed} />`)}
       ${!answer && !problem && html`<li>Counting …</li>`}
       ${answer?.measure && !series.length && html`<li>No message has a number in <${Value} value=${answer.measure} />${display.by && " and a value to split by"}.</li>`}
       ${answer?.skipped > 0 && html`<li class="wrong">Unreadable values that are left out: ${number(answer.skipped)}.</li>`}

@@ -104,7 +104,7 @@ export function Marks({ changes, begin, end, width }) {
   );
 }
 
-function Tip({ series, changes, releases, unit, time, end, place, isLines }) {
+function Tip({ series, changes, releases, unit, precision, time, end, place, isLines }) {
   const shown = series.filter(({ points }) => (isLines ? points.has(time) : points.get(time)));
   shown.sort((a, b) => b.points.get(time) - a.points.get(time));
   const isInStep = (text) => Date.parse(text) >= time && Date.parse(text) < end;
@@ -112,7 +112,7 @@ function Tip({ series, changes, releases, unit, time, end, place, isLines }) {
   const released = releases.filter((release) => isInStep(release.time));
   return html`<div class="tip" role="status" style=${{ left: `${100 * place}%`, transform: `translateX(${-100 * place}%)` }}>
     ${between({ from: time, to: end })}${shown.length ? " " : ": none"}
-    ${shown.slice(0, TIP_SERIES).map(({ name, kind, points }) => html`<div class=${kind}><b>${withUnit(points.get(time), unit)}</b> <${Value} value=${name} /></div>`)}
+    ${shown.slice(0, TIP_SERIES).map(({ name, kind, points }) => html`<div class=${kind}><b>${withUnit(points.get(time), unit, precision)}</b> <${Value} value=${name} /></div>`)}
     ${shown.length > TIP_SERIES && `and ${shown.length - TIP_SERIES} more`}
     ${released.slice(0, TIP_SERIES).map((release) => html`<p><b>release</b> <${Value} value=${`${releaseText(release)}, replaces ${release.previous}`} /></p>`)}
     ${released.length > TIP_SERIES && `and ${released.length - TIP_SERIES} more releases`}
@@ -136,6 +136,7 @@ export function Plot({
   changes = [],
   releases = [],
   unit,
+  precision,
   pointed,
   isLines,
   isBusy,
@@ -209,7 +210,7 @@ export function Plot({
       ${lanes.map((lane) => html`<${Lane} key=${lane.name} times=${times} series=${lane} />`)}
       <${ReleaseMarks} releases=${releases} begin=${begin} end=${end} width=${plotWidth} />
       <${Marks} changes=${changes} begin=${begin} end=${end} width=${plotWidth} />
-      ${pointer?.at < times.length && html`<${Tip} series=${[...series, ...statuses]} changes=${changes} releases=${releases} unit=${unit} time=${times[pointer.at]} end=${edge(pointer.at + 1)} place=${(pointer.at + 0.5) / times.length} isLines=${isLines} />`}
+      ${pointer?.at < times.length && html`<${Tip} series=${[...series, ...statuses]} changes=${changes} releases=${releases} unit=${unit} precision=${precision} time=${times[pointer.at]} end=${edge(pointer.at + 1)} place=${(pointer.at + 0.5) / times.length} isLines=${isLines} />`}
     </div>
     <div class="ticks" aria-hidden="true">
       ${ticks.map((tick) => html`<span style=${{ left: `${100 * tick.place}%` }}>${tick.text}</span>`)}

@@ -2,6 +2,7 @@
 import { changeOf, notable, SERIES, sum } from "./change-detection.js";
 import { isAmount, parseMeasure, quantitySteps, unitInName } from "./values-with-units.js";
 import { distinctTerm, groupTerm, urlOf, withTerm } from "../search/query-builder.js";
+import { precisionOf } from "../format.js";
 import { iso } from "./default-range.js";
 
 const STEP_GROUPS = 200; // requested for each step, so that the groups of the series are mostly among them
@@ -25,14 +26,15 @@ export const kindAt = (at) => `series${at % SERIES}${Math.floor(at / SERIES) % 2
 /**
  * Returns `series`, each with `name`, `kind` (its class), `total`, `points` by the begin of their step, and the `term`
  * that finds its messages; those of a `measure` have their `change`. Of all `groups`, some are `drawn` and more are
- * `available`; `hasMore` if there are groups beyond those counted, and `approximate`. A measure may have a `unit`, and
- * `skipped` values.
+ * `available`; `hasMore` if there are groups beyond those counted, and `approximate`. A measure has a `precision`, and
+ * may have a `unit` and `skipped` values.
  */
 export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries }) {
   const range = { ...view, from: iso(scale.from) };
   const percentiles = of && [...new Set([50, stat.match(/^p(\d+)/)?.[1] ?? 50].map(Number))].join();
   const measured = parseMeasure(of);
   const unit = measured.unit || unitInName(measured.name);
+  const precision = precisionOf(stat);
   const read = (part, parameters) =>
     measured.unit || isAmount(of, view.search)
       ? quantitySteps(get, part, parameters, stat)
@@ -63,7 +65,7 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
       return { name, kind: kindAt(at), total: whole[0].stats[name], points, change: changeOf(points) };
     });
     const approximate = [...whole, ...frequent].some((step) => step.approximate);
-    return { series, measure: of, unit, skipped: whole[0]?.skipped, approximate };
+    return { series, measure: of, unit, precision, skipped: whole[0]?.skipped, approximate };
   }
 
   const valueAt = (step, name) => (of ? valueIn(step.stats_by, name)?.[stat] : valueIn(step.by, name));
@@ -118,6 +120,7 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
     series,
     measure: of,
     unit,
+    precision,
     skipped: whole[0]?.skipped,
     drawn: names.length,
     available: candidates.length,

@@ -1,5 +1,5 @@
 // Charts values such as "1,202.0 MiB" or "250ms". /v1/counts reads only plain numbers, so /v1/table computes these.
-import { amount } from "../format.js";
+import { amount, precise } from "../format.js";
 import { quoted, tableUrl } from "../search/query-builder.js";
 
 export const AMOUNT = String.raw`-?\d+(?:[,.]\d+)*`;
@@ -63,10 +63,13 @@ export function unitInName(name) {
 /** The `scale` of a unit, "bytes" or "seconds", and its `size` on that scale. Plain numbers have no scale. */
 export const scaleOf = (unit) => (Object.hasOwn(UNITS, unit) ? UNITS[unit] : { scale: "", size: 1 });
 
-/** A size or a duration with the symbol that suits it, such as "1.5 s" for 1,500 milliseconds; else the number alone. */
-export function withUnit(value, unit) {
+/**
+ * A size or a duration with the symbol that suits it, such as "1.5 s" for 1,500 milliseconds; else the number alone,
+ * which is rounded unless it has another `precision`.
+ */
+export function withUnit(value, unit, precision) {
   const { scale, size } = scaleOf(unit);
-  if (!scale || !value) return amount(value);
+  if (!scale || !value) return precise(value, precision);
   const scaled = value * size;
   const symbols = Object.entries(SCALES[scale]);
   const [symbol, symbolSize] = symbols.findLast(([, least]) => Math.abs(scaled) >= least) ?? symbols[0];

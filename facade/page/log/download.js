@@ -1,14 +1,15 @@
 // Downloads the messages of a view, or the rows of its table, as NDJSON or CSV.
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ask, decoded, jsonOf } from "../requests.js";
 import { html } from "../elements.js";
-import { number } from "../format.js";
+import { number, zonedTime } from "../format.js";
 import { rowsUrl } from "../table/rows.js";
 import { urlOf } from "../search/query-builder.js";
 import { guarded, isOwnColumn } from "./csv-formula-guard.js";
 import { upToDate } from "./url-state.js";
 
 const PART_BYTES = 4e6; // that are kept in memory; the browser keeps the rest where it wants
+const OUTCOME_MS = 10000; // for which the page says how a download has ended
 const COLUMNS = 1000; // fields with a column of their own; some spreadsheets open only 1,024 columns
 const LEVEL = "@level"; // the column with the normalised level, since a stored one may be a number such as 50
 const OVERFLOW = "other fields"; // the column that has the rest, as JSON
@@ -62,6 +63,9 @@ function cell(value) {
   return /[",;\r\n\t]/.test(safe) || safe !== text ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 
+/** A time as the page shows it, so that a spreadsheet has the same days and hours. */
+const timeCell = (time) => (time === null ? "" : zonedTime(time));
+
 const headerOf = (names) => `${names.map((name) => (isOwnColumn(name) ? name : cell(name))).join()}\r\n`;
 
 /** A heading for each field that differs from all others in any letter case: a field `time` becomes `fields.time`. */
@@ -83,7 +87,7 @@ async function asTable(blob, names, last) {
   function rowOf(line) {
     const message = hasOverflow || RESPELLED.test(line) ? decoded(line) : JSON.parse(line); // `decoded` is slow
     const { time, msg, fields = {} } = message;
-    const cells = [cell(time), cell(msg)];
+    const cells = [timeCell(time), cell(msg)];
     for (const name of columns) cells.push(Object.hasOwn(fields, name) ? cell(fields[name]) : "");
     for (const name of members) cells.push(cell(message[name]));
     if (hasOverflow) {
@@ -121,10 +125,11 @@ async function downloadMessages(view, kind, signal, onProgress) {
   onProgress(`${number(count)} ${count === 1 ? "message" : "messages"} saved`);
 }
 
-/** The same for all rows of a table, at the `url` of the rows that are shown. */
-async function downloadRows(url, kind, signal, onProgress) {
-  const { columns, rows } = await jsonOf(url, { signal });
-  const asCsv = (row) => `${row.map(cell).join()}\r\n`;
+/** The same for all rows of a table, in the `order` in which they are shown. */
+async function downloadRows(counts, order, kind, signal, onProgress) {
+  const writers = counts.view.outline.table.columns.map((column) => (column.kind === "time" ? timeCell : cell));
+  const { columns, rows } = await jsonOf(rowsUrl(counts, order), { signal });
+  const asCsv = (row) => `${row.map((value, at) => writers[at](value)).join()}\r\n`;
   const asJson = (row) => `${JSON.stringify(Object.fromEntries(columns.map((name, at) => [name, row[at]])))}\n`;
   const lines = kind === "csv" ? ["\ufeff", headerOf(columns), ...rows.map(asCsv)] : rows.map(asJson);
   saveFile("table", kind, new Blob([lines.join("")]));
@@ -150,6 +155,21 @@ export function Downloads({ counts, order, runTyped = () => false }) {
     if (waiting.current) save(waiting.current);
     waiting.current = "";
   }, [counts, counts.done, counts.error]);
+  useEffect(() => {
+    if (running || !status) return undefined;
+    let timer = 0;
+    // Somebody who waits for a long download in another tab must still learn that it has failed.
+    function countDown() {
+      clearTimeout(timer);
+      if (!document.hidden) timer = setTimeout(() => setStatus(""), OUTCOME_MS);
+    }
+    countDown();
+    document.addEventListener("visibilitychange", countDown);
+    return () => {
+      clearTimeout(timer);
+      document.removeEventListener("visibilitychange", countDown);
+    };
+  }, [running, status]);
   function begin(kind) {
     if (runTyped()) waiting.current = kind;
     else save(kind);
@@ -159,7 +179,7 @@ export function Downloads({ counts, order, runTyped = () => false }) {
     setRunning(controller);
     setStatus("Reading …");
     try {
-      if (counts.view.outline.table) await downloadRows(rowsUrl(counts, order), kind, controller.signal, setStatus);
+      if (counts.view.outline.table) await downloadRows(counts, order, kind, controller.signal, setStatus);
       else await downloadMessages(counts.view, kind, controller.signal, setStatus);
     } catch (error) {
       setStatus(controller.signal.aborted ? "" : `not saved: ${error.message}`);

@@ -1,6 +1,6 @@
 // How the numbers of a field are distributed, in the field list. Click a range to filter by it.
 import { html } from "../elements.js";
-import { amount, number } from "../format.js";
+import { amount, number, precise, precisionOf } from "../format.js";
 import { useAnswer } from "../log/refresh.js";
 import { nameTerm } from "./query-builder.js";
 import { allSteps } from "../chart/series.js";
@@ -24,6 +24,6 @@ export function Distribution({ counts, name, onTerm }) {
       </button>
     </li>`,
     )}
-    <li class="rest">${["p50", "p95", "max"].map((statistic) => `${statistic}\u00a0${amount(stats[statistic])}`).join(" · ")}</li>
+    <li class="rest">${["p50", "p95", "max"].map((statistic) => `${statistic}\u00a0${precise(stats[statistic], precisionOf(statistic))}`).join(" · ")}</li>
   </ul>`;
 }

@@ -66,10 +66,14 @@ export function distinctTerm(term, value, values) {
   const written = [valueTerm({ value }), quoted(String(value))].find((text) => term.endsWith(text));
   if (!written || /^@(pattern=|shape\()/.test(term) || !values.some(isTwin)) return term;
   const name = term.slice(0, -written.length).replace(/ ?= ?$/, "");
-  const literal = String(value)
+  return `${name}~"(?-i)^${literalPattern(String(value))}$"`;
+}
+
+/** The regular expression that matches a text, as it stands between the quotes of a query. */
+export function literalPattern(text) {
+  return text
     .replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")
     .replace(/["\p{Cc}\u202a-\u202e]|\\\\/gu, (found) => `\\x{${found.charCodeAt(0).toString(16)}}`);
-  return `${name}~"(?-i)^${literal}$"`;
 }
 
 /** False if `by` would refuse the name of a field, or take it for something else. */

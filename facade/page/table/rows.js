@@ -16,10 +16,10 @@ export function useTable(counts) {
 
 /**
  * The response of /v1/table with its first rows, `hasMore`, the `outline` of the table, and `since` if the page has
- * chosen its start. The server applies `order`, so it also covers the rows that are not read.
+ * chosen its start. The server applies `order` and `further` stages, so they also cover the rows that are not read.
  */
-export async function loadRows(get, counts, order) {
-  const response = await get(rowsUrl(counts, order, ` | limit ${ROWS + 1}`));
+export async function loadRows(get, counts, order, further = "") {
+  const response = await get(rowsUrl(counts, order, `${further} | limit ${ROWS + 1}`));
   return {
     ...response,
     rows: response.rows.slice(0, ROWS),

@@ -1,6 +1,6 @@
 // Shows the result of a table query: a sortable table, or large numbers if all messages are one group.
 import { html } from "../elements.js";
-import { amount, moment, number, visible } from "../format.js";
+import { moment, number, precise, unrounded, visible } from "../format.js";
 import { useAnswer } from "../log/refresh.js";
 import { caveatsOf, cellTerm, loadRows } from "./rows.js";
 import { distinctTerm } from "../search/query-builder.js";
@@ -20,15 +20,19 @@ export function TableView({ counts, table, display: { sort }, go, limit, shownHi
     ${caveatsOf(answer, shownHint).map((text) => html`<p class="notice hint">${visible(text)}</p>`)}
     ${
       isOneGroup
-        ? html`<${Numbers} names=${answer.columns} values=${rows[0].map((value, at) => shown(columns[at], value))} />`
+        ? html`<${Numbers} columns=${columns} values=${rows[0]} />`
         : html`<${Grid} table=${answer} rows=${rows} order=${order} onOrder=${(next) => go({ sort: next })} onChoose=${onChoose} />`
     }
   </div>`;
 }
 
-export function Numbers({ names, values }) {
+/** Large numbers. Each of the `columns` has at least a `name`. */
+export function Numbers({ columns, values }) {
   return html`<dl class="numbers">
-    ${names.map((name, at) => html`<div key=${name}><dt>${visible(name)}</dt><dd><${Cell} value=${values[at]} /></dd></div>`)}
+    ${columns.map(
+      (column, at) => html`<div key=${column.name}><dt>${visible(column.name)}</dt>
+        <dd title=${tooltipOf(column, values[at])}><${Cell} column=${column} value=${values[at]} /></dd></div>`,
+    )}
   </dl>`;
 }
 
@@ -47,9 +51,9 @@ function Grid({ table, rows, order, onOrder, onChoose }) {
   const valuesAt = (at) => table.rows.map((row) => row[at]);
   function cell(value, at) {
     const { isMeasure, highest } = columns[at];
-    const content = html`<${Cell} value=${shown(columns[at], value)} />`;
+    const content = html`<${Cell} column=${columns[at]} value=${value} />`;
     if (isMeasure)
-      return html`<td class="measure" title=${value} style=${{ "--share": `${(100 * value) / (highest || 1)}%` }}>${content}</td>`;
+      return html`<td class="measure" title=${tooltipOf(columns[at], value)} style=${{ "--share": `${(100 * value) / (highest || 1)}%` }}>${content}</td>`;
     const term = onChoose && cellTerm(columns[at], value);
     const choose = () => onChoose(distinctTerm(term, value, valuesAt(at)));
     return html`<td>${term ? html`<button type="button" title="Show these messages" onClick=${choose}>${content}</button>` : content}</td>`;
@@ -62,9 +66,10 @@ function Grid({ table, rows, order, onOrder, onChoose }) {
   </table>`;
 }
 
-const shown = ({ kind }, value) => (kind === "time" && value !== null ? moment(value) : value);
+const tooltipOf = ({ precision }, value) => (typeof value === "number" ? unrounded(value, precision) : null);
 
-function Cell({ value }) {
+function Cell({ column: { kind, precision }, value }) {
   if (value === null) return html`<span title="No value">–</span>`;
-  return typeof value === "number" ? amount(value, 4) : html`<${Value} value=${value} />`;
+  if (typeof value === "number") return precise(value, precision, 4);
+  return html`<${Value} value=${kind === "time" ? moment(value) : value} />`;
 }

@@ -1,24 +1,25 @@
 // Reads one column of a table over time, with a series for each of the table's highest groups.
-import { changeOf, notable } from "../chart/change-detection.js";
+import { changeOf, notable, SERIES } from "../chart/change-detection.js";
 import { allPoints, POINTS, scaleOf, unitInName } from "../chart/values-with-units.js";
-import { caveatsOf, cellTerm, timeParameters } from "./rows.js";
+import { caveatsOf, cellTerm, loadRows, timeParameters } from "./rows.js";
 import { distinctTerm, quoted } from "../search/query-builder.js";
+import { narrowedTo } from "./group-filter.js";
 import { kindAt } from "../chart/series.js";
 import { iso } from "../chart/default-range.js";
 import { lengthOf } from "../chart/steps.js";
 
 const MOST_STEPS = 50000; // of a table with steps of its own: a month in minutes fits
-const GROUPS = 50; // The chart of a large table reads only this many of its highest rows.
-const ALL_GROUPS = 200; // A table with up to this many rows is read whole, so that a change in a low one is noticed.
+const GROUPS = 50; // The chart of a large table reads only this many of its highest groups.
+const ALL_GROUPS = 200; // A table with up to this many groups is read whole, so that a change in a low one is noticed.
 // A function whose result has the unit of its field, such as `p95(took_ms) as slow`.
 const SAME_UNIT = /\b(?:p[\d.]+|avg|mean|min|max|sum|first|last)\((?<field>[\w.]+)\)(?: +as +(?<alias>\w+))?/g;
-const FILTER_CHARACTERS = 2500; // a query has up to 4,000
 
 /** The names of the columns that can be charted. */
-export function measuresOf({ outline: { columns, series }, rows }) {
+export function measuresOf({ outline: { columns, series }, rows, hasMore }) {
   if (!series) return [];
-  const hasNumber = (at) => rows.some((row) => typeof row[at] === "number");
-  return columns.filter((column, at) => !column.is_dimension && hasNumber(at)).map(({ name }) => name);
+  const mayHaveNumber = ({ kind }, at) =>
+    (hasMore && kind === "number") || rows.some((row) => typeof row[at] === "number");
+  return columns.filter((column, at) => !column.is_dimension && mayHaveNumber(column, at)).map(({ name }) => name);
 }
 
 /** The column that is charted: the chosen one, or else the last. */
@@ -50,27 +51,26 @@ export async function loadTimeline(get, counts, table, display) {
   const grouping = columns.filter((column) => column.is_dimension && !column.is_step);
   const dimensions = grouping.map(({ name }) => name);
   const hasSteps = Boolean(table.outline.step) || table.outline.needs_step;
-  const cellsOf = (answer, row, names) => names.map((name) => row[answer.columns.indexOf(name)]);
+  const { peaks, hasMore } = await loadPeaks(get, counts, table, measure, dimensions);
   const groups = new Map();
-  for (const row of table.rows) {
-    const [total, ...values] = cellsOf(table, row, [measure, ...dimensions]);
+  for (const [peak, ...values] of peaks) {
     groups.set(JSON.stringify(values), {
       values,
       name: values.length ? values.map((value) => value ?? "no value").join(" · ") : measure,
       term: values.length === 1 ? cellTerm(grouping[0], values[0]) : "",
-      total: hasSteps ? null : total,
+      total: hasSteps ? null : peak,
       points: new Map(),
     });
   }
-  const isSmall = !table.hasMore && groups.size <= ALL_GROUPS && groups.size * times.length <= POINTS;
-  const highest = [...groups.values()].sort((a, b) => b.total - a.total).slice(0, isSmall ? ALL_GROUPS : GROUPS);
+  const fitting = Math.max(Math.floor(POINTS / times.length), SERIES);
+  const highest = [...groups.values()].slice(0, Math.min(groups.size <= ALL_GROUPS ? ALL_GROUPS : GROUPS, fitting));
   // A step without messages has no row, but a count or a sum is 0 there.
   for (const time of whenQuiet === null ? [] : times) {
     for (const { points } of highest) points.set(time, whenQuiet);
   }
-  const query = [overTime.query, ...narrowing(grouping[0], highest)];
+  const query = narrowedTo(overTime.query, grouping, highest);
   const parameters = hasSteps ? timeParameters(counts) : { from: iso(scale.from), step, tz: scale.tz };
-  const steps = await allPoints(get, view, query.join(" | "), parameters);
+  const steps = await allPoints(get, view, query, parameters);
   for (const row of steps.rows) {
     const [time, value, ...values] = cellsOf(steps, row, [overTime.time, measure, ...dimensions]);
     const begin = Date.parse(time); // It may lie before a long gap, which the chart leaves out.
@@ -88,13 +88,34 @@ export async function loadTimeline(get, counts, table, display) {
     series,
     measure,
     unit: unitOfColumn(charted, table.outline.query),
+    precision: charted.precision,
     drawn: series.length,
     available: all.length,
     groups: groups.size,
-    hasMore: table.hasMore && dimensions.length > 0,
+    hasMore,
     caveats: caveatsOf({ skipped: steps.skipped, approximate: steps.approximate }),
   };
 }
+
+/**
+ * The `peaks` of a table's groups, highest first: each is the highest value of `measure`, followed by the values of the
+ * `dimensions`. `hasMore` if there are further, lower groups. The server chooses them if the page lacks some rows.
+ */
+async function loadPeaks(get, counts, table, measure, dimensions) {
+  const isPartial = table.hasMore && dimensions.length > 0;
+  const firstOfEach = ` | limit 1 by ${dimensions.map(quoted).join(", ")}`;
+  const answer = isPartial ? await loadRows(get, counts, { column: measure, isDescending: true }, firstOfEach) : table;
+  const rows = answer.rows.map((row) => cellsOf(answer, row, [measure, ...dimensions]));
+  const heightOf = ([value]) => value ?? -Number.MAX_VALUE;
+  const peaks = new Map();
+  for (const row of rows.sort((a, b) => heightOf(b) - heightOf(a))) {
+    const group = JSON.stringify(row.slice(1));
+    if (!peaks.has(group)) peaks.set(group, row);
+  }
+  return { peaks: [...peaks.values()], hasMore: isPartial && answer.hasMore };
+}
+
+const cellsOf = (answer, row, names) => names.map((name) => row[answer.columns.indexOf(name)]);
 
 /** The unit of a column: the one that the server knows, or else the one that its name or its field's name states. */
 function unitOfColumn({ name, kind, unit }, query) {
@@ -103,16 +124,4 @@ function unitOfColumn({ name, kind, unit }, query) {
   const call = [...query.matchAll(SAME_UNIT)].find((match) => (match.groups.alias ?? match[0]) === name);
   if (call) return unitInName(call.groups.field);
   return name.includes("(") ? "" : unitInName(name); // count(bytes) is not a size
-}
-
-/** Return a `where` stage that keeps only these groups, in an array; [] if their values cannot form a filter. */
-function narrowing(column, groups) {
-  if (column?.kind !== "text" || !groups.length) return [];
-  const dimension = column.name;
-  const values = [...new Set(groups.map((group) => group.values[0]))];
-  if (!values.every((value) => value === null || (value && typeof value === "string"))) return [];
-  const filter = values
-    .map((value) => (value === null ? `-${quoted(dimension)}=*` : `${quoted(dimension)}=${quoted(value)}`))
-    .join(" OR ");
-  return filter.length > FILTER_CHARACTERS ? [] : [`where ${filter}`];
 }

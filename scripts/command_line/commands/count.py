@@ -41,6 +41,7 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
+from scripts.shared.shown_numbers import number_text
 from scripts.shared.terminal import BAR_COLUMNS, PlainConsole
 
 NAMED_SHIFTS = 5  # limit on the notes about changes
@@ -218,7 +219,7 @@ def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zo
     for step in steps:
         time = [step.time.astimezone(zone).isoformat()] if step.time else []
         for row in _group_rows(step, len(dimensions)):
-            figures = [_format_number(row.stats.get(name)) for name in statistics]
+            figures = [_format_statistic(name, row.stats.get(name)) for name in statistics]
             cells.append([*time, *row.labels, str(row.messages), *figures])
             bar_lengths.append(row.stats.get(charted, 0) if charted else row.messages)
 
@@ -380,10 +381,17 @@ def _label(value: str | None) -> str:
     return "(none)" if value is None else cell(value)
 
 
-def _format_number(number: float | None) -> str:
-    """Format a number with two decimals, or with three significant digits if it is below 1. None becomes ""."""
+def _format_statistic(name: str, number: float | None) -> str:
+    """A sum, a minimum or a maximum keeps all its decimals on a terminal. None becomes ""."""
     if number is None:
         return ""
+    if name in ("sum", "min", "max") and sys.stdout.isatty():
+        return number_text(number, "exact")
+    return _format_number(number)
+
+
+def _format_number(number: float) -> str:
+    """Format a number with two decimals, or with three significant digits if it is below 1."""
     return f"{number:.3g}" if abs(number) < 1 else str(round(number, 2)).removesuffix(".0")
 
 

@@ -5,7 +5,7 @@ The output is aligned columns on a terminal, tab-separated values in a pipe, or 
 
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 import click
 from rich.cells import cell_len
@@ -21,6 +21,7 @@ from scripts.command_line.commands.display_time_zone import local_zone
 from scripts.command_line.commands.query_command_base import SearchCommand, SearchProgress, notify_about_query, query
 from scripts.command_line.commands.shared_options import Terminal, read_topics_option
 from scripts.shared import output, safe_csv
+from scripts.shared.shown_numbers import number_text
 
 WIDEST_COLUMN = 80  # a longer cell is printed whole, but does not widen the other rows
 
@@ -69,7 +70,7 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
         case "csv":
             safe_csv.write_csv(sys.stdout, result.columns, result.rows)
         case _ if sys.stdout.isatty():
-            sys.stdout.writelines(_aligned_lines(result))
+            sys.stdout.writelines(_aligned_lines(result, _precisions(terminal, search, result)))
         case _:
             sys.stdout.write("\t".join(map(cell, result.columns)) + "\n")
             sys.stdout.writelines("\t".join(map(_exact, row)) + "\n" for row in result.rows)
@@ -78,7 +79,17 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
     notify_about_values(result.skipped, result.approximate)
 
 
-def _aligned_lines(result: Table) -> Iterator[str]:
+def _precisions(terminal: Terminal, search: Parameters, result: Table) -> dict[str, str]:
+    """The precision of each column by its name, if the server states it. Only decimals are worth that request."""
+    if not any(isinstance(value, float) for row in result.rows for value in row):
+        return {}
+    queries = search["q"]
+    outline = terminal.client().find_outline(queries if isinstance(queries, str) else queries[-1])
+    columns = outline["table"]["columns"] if outline["table"] else []
+    return {column["name"]: column["precision"] for column in columns if "precision" in column}
+
+
+def _aligned_lines(result: Table, precisions: Mapping[str, str]) -> Iterator[str]:
     """Return the table as lines with aligned columns: texts to the left, and numbers to the right.
 
     This does not use the library rich, which would take minutes for a million rows. `cell_len` is a text's width on the
@@ -86,7 +97,8 @@ def _aligned_lines(result: Table) -> Iterator[str]:
     """
     columns = []
     for index, name in enumerate(result.columns):
-        texts = [cell(name), *(_rounded(row[index]) for row in result.rows)]
+        precision = precisions.get(name, "exact")
+        texts = [cell(name), *(_shown(row[index], precision) for row in result.rows)]
         width = min(max(map(cell_len, texts)), WIDEST_COLUMN)
         has_texts = any(isinstance(row[index], str) for row in result.rows)
         justify = str.ljust if has_texts else str.rjust
@@ -96,10 +108,9 @@ def _aligned_lines(result: Table) -> Iterator[str]:
     return ("  ".join(row).rstrip() + "\n" for row in zip(*columns, strict=True))
 
 
-def _rounded(value: Cell) -> str:
-    """A number has three decimals, or four significant digits if it is small."""
+def _shown(value: Cell, precision: str) -> str:
     if isinstance(value, float):
-        return f"{value:.4g}" if abs(value) < 1 else str(round(value, 3))
+        return number_text(value, precision)
     return _exact(value) or "(none)"
 
 

@@ -35,8 +35,19 @@ def test_every_format_has_the_rows_and_keeps_log_text_as_text(host, q):
     sheet = csv.reader(io.StringIO(run(host, "-o", "csv", "query", q).stdout))
     assert ["user", "-5", "'=1+1", ROWS[2][0], ""] == [row[0] for row in sheet]
     shown = on_terminal(host, "query", q)
-    assert "  0.3333\r\n" in shown
+    assert f"  {1 / 3}\r\n" in shown
     assert "\x1b[2J" not in shown
+
+
+def test_a_terminal_rounds_only_means_and_the_like(host):
+    word = uuid.uuid4().hex
+    with Client(url(host)) as client:
+        for amount in (0.12345, 0.2, 0):
+            client.send(word, amount=amount)
+
+    shown = on_terminal(host, "query", f"{word} | stats sum(amount), mean(amount), max(amount) as m | math m + 0.1")
+    assert ["0.32345", "0.1078", "0.2", "0.3"] == shown.split()[-4:]
+    assert "0.32345" in on_terminal(host, "count", word, "--of", "amount")
 
 
 def test_a_mistake_is_pointed_at(host):

@@ -25,6 +25,7 @@ def requests(chance):
             rate = {"globex": 0.3, "initech": (user < 7) * (0.7 if minute >= INCIDENT else 0.05)}.get(customer, 0.02)
             level = "error" if chance.random() < rate else "info"
             fields = {"level": level, "customer": customer, "user": f"{customer}-{user}", "serial": minute * 100 + at}
+            fields["duration_ms"] = 10 + at // 5
             yield START + timedelta(minutes=minute, seconds=at / 2), {"msg": "checkout", **fields}
 
 
@@ -68,6 +69,7 @@ def test_whose_error_rate_rose_and_for_how_many_users(strict_page, log):
     finding = page.locator(".finding").first
     expect(finding.get_by_role("button")).to_have_text("customer=initech")
     expect(finding).to_contain_text("user 7 of 20")
+    expect(finding.locator(".spread bdi")).to_have_text(["user", "serial", "duration_ms", "level"])
     assert_accessible_and_fits(page)
     finding.get_by_role("button").click()
     expect(page.get_by_role("searchbox")).to_have_value("checkout customer=initech")

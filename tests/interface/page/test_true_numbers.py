@@ -5,10 +5,12 @@ import csv
 import io
 import itertools
 import json
+import math
 import random
 import re
 from collections import defaultdict
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -16,10 +18,12 @@ import urllib3
 
 from common.query.grouping.time_buckets import parse_step, step_at
 from scripts.client import Client
+from scripts.shared.shown_numbers import number_text
 from tests.support.page import CHROMIUM, assert_fits, downloaded, expect, live, new_context, post_at, search, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 NOW = datetime(2025, 12, 1, 12, tzinfo=UTC)
+ORDERS_BEGIN = NOW - timedelta(days=3)
 NEW_YORK = "America/New_York"
 # A time at which the clocks of each zone change. Lord Howe moves by half an hour, and Santiago skips a midnight.
 CHANGES = {
@@ -49,7 +53,8 @@ READ_TIPS = """async (plot) => {
         plot.dispatchEvent(new KeyboardEvent("keydown", { key: at ? "ArrowRight" : "Home" }));
         await null;  // Preact draws in a microtask
         const tip = plot.querySelector(".tip");
-        const values = [...tip.querySelectorAll("div")].map((line) => line.textContent.split(" ").reverse());
+        const values = [...tip.querySelectorAll("div")]
+            .map((line) => line.textContent.match(/^(\\S+) (.*)$/s).slice(1).reverse());
         tips.push([tip.firstChild.textContent, Object.fromEntries(values)]);
     }
     return tips;
@@ -70,7 +75,25 @@ def draw_requests():
     ]
 
 
+def draw_orders():
+    """An hour of orders to 300 paths, of which some have odd names. The last five minutes add paths and a region."""
+    chance = random.Random(2)
+    odd = ['/a "b" \\ (c)|d.*', "/Case", "/case", "/кошик/" + "ї" * 150, "/cafe\u0301", None]
+    paths = [*odd, *(f"/shop/items/{number}/reviews" for number in range(294))]
+    orders = []
+    for cents in chance.sample(range(100, 900_000), 2_000):
+        minute = chance.randrange(60)
+        is_late = minute >= 55 and chance.random() < 0.3
+        path = chance.choice(["/late", "/later"] if is_late else odd if chance.random() < 0.1 else paths)
+        region = "new" if is_late else f"r{chance.randrange(30)}"
+        cents += 2_000_000 if is_late else 1_000_000 if path in odd else 0
+        fields = {"region": region, "price": cents / 100} | ({"path": path} if path else {})
+        orders.append((ORDERS_BEGIN + timedelta(minutes=minute), {"msg": "ordered", **fields}))
+    return orders
+
+
 REQUESTS = draw_requests()
+ORDERS = draw_orders()
 
 
 @pytest.fixture(scope="module")
@@ -81,6 +104,7 @@ def log(module_host):
     post_at(
         module_host,
         *REQUESTS,
+        *(minutes_ago(9, "paid", amount=amount, fee=fee) for amount, fee in ((1234.5, 0.1), (0.06, 0.2), (0, 0))),
         *(minutes_ago(minutes, "till jammed", level=50, env="prod") for minutes in (14, 13, 2)),
         minutes_ago(3, "till jammed", level=50, env="staging"),
         minutes_ago(3, "till is out of paper", level=50, env="prod"),
@@ -88,6 +112,7 @@ def log(module_host):
         *(minutes_ago(5, "billed", customer=name, service=name) for name in ("A.C", "A.C", "A.C", "a.c", "a.c", "ABC")),
         *(minutes_ago(1_440 * day, "booted", service="api", release=f"1.{day}") for day in range(1, 366)),
     )
+    post_at(module_host, *ORDERS)
     return module_host
 
 
@@ -144,6 +169,12 @@ def label(time_ms, zone):
     return f"{time.day} {time:%b}{'t' if time.month == 9 else ''}, {time:%H:%M}"
 
 
+def zoned(time_ms, zone):
+    """A time as the page's CSV has it."""
+    time = datetime.fromtimestamp(time_ms / 1_000, ZoneInfo(zone))
+    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
 @pytest.mark.parametrize("zone", CHANGES)
 def test_the_chart_the_table_and_the_download_agree(browser, log, zone):
     """Each step gets a drawn table and range. All three must show what the requests add up to."""
@@ -178,11 +209,137 @@ def test_the_chart_the_table_and_the_download_agree(browser, log, zone):
             assert expected_texts == sorted(charted), page.url
             rows = [row.split("\t") for row in page.locator(".grid tbody tr").all_inner_texts()]
             assert expected_texts == sorted((row[0], row[1] if groups else "n", row[-1]) for row in rows), page.url
-            saved = [
-                (datetime.fromisoformat(row["@time"]).timestamp() * 1_000, row.get("host", "n"), row["n"])
-                for row in csv_rows(page)
-            ]
-            assert expected == sorted(saved), page.url
+            saved = [(row["@time"], row.get("host", "n"), row["n"]) for row in csv_rows(page)]
+            assert sorted((zoned(begin_ms, zone), *rest) for begin_ms, *rest in expected) == sorted(saved), page.url
+
+
+def p95(prices):
+    return sorted(prices)[math.ceil(0.95 * len(prices)) - 1]
+
+
+@pytest.mark.parametrize(
+    ("function", "compute", "groups", "has_steps", "stages", "keeps"),
+    [
+        ("sum", sum, ["region"], True, "", None),
+        ("p95", p95, ["path"], True, " | sort n", None),
+        ("p95", p95, ["path", "region"], False, "", None),
+        ("max", max, ["region", "path"], True, " | where n<25000 | limit 1900", lambda n: n < 25_000),
+        ("min", min, ["path", "region"], False, " | math n * 3 - n - n as n | where n<20000", lambda n: n < 20_000),
+    ],
+)
+def test_they_agree_on_tables_of_over_1000_rows_whose_highest_groups_begin_late(
+    page, log, function, compute, groups, has_steps, stages, keeps
+):
+    """The chart has the groups with the highest rows, each with all its points, and says how many there are."""
+    prices = defaultdict(list)  # by the group, and by the minute or None for the whole range
+    for time, order in ORDERS:
+        for minute in (round(time.timestamp() * 1_000), None):
+            prices[tuple(order.get(name) for name in groups), minute].append(Decimal(str(order["price"])))
+    values = {key: compute(numbers) for key, numbers in prices.items()}
+    table = {key: n for key, n in values.items() if bool(key[1]) == has_steps and (not keeps or keeps(n))}
+    assert len(table) > 1_000
+    ranked = list(dict.fromkeys(group for group, _ in sorted(table, key=table.get, reverse=True)))
+
+    def name_of(group):
+        return " · ".join(value or "no value" for value in group)
+
+    def text_of(n):
+        shown = n if function != "p95" else round(n, max(0, 3 - len(str(round(n)))))
+        return f"{shown.normalize():,f}"
+
+    by = ", ".join(["bin(1m)"] * has_steps + groups)
+    span = around(ORDERS_BEGIN + timedelta(minutes=30), 1)
+    page.goto(url(log, q=f"ordered | stats {function}(price) as n by {by}{stages}", step="1m", **span))
+    count = "over 1,000" if len(ranked) > 1_000 else len(ranked)
+    expect(page.locator(".coverage")).to_contain_text(f"8 of {count} series")
+    names = page.locator(".keys li bdi")
+    drawn = names.all_text_contents()
+    assert name_of(ranked[0]) == drawn[0]
+    expected = [
+        (label(minute, NEW_YORK), name_of(group), text_of(n))
+        for (group, minute), n in values.items()
+        if minute and name_of(group) in drawn
+    ]
+    charted = [(between.split(" to ")[0], *point) for between, points in tips(page) for point in points.items()]
+    assert sorted(expected) == sorted(point for point in charted if point[-1] != "0")
+
+    offered = ranked if len(ranked) <= 200 else ranked[:50]
+    page.get_by_role("button", name=re.compile(f"^Show (all )?{len(offered)}$")).click()
+    expect(page.locator(".coverage")).to_contain_text(f"{len(offered)} of {count} series")
+    assert list(map(name_of, offered)) == names.all_text_contents()
+    assert all(page.locator(".lined path").evaluate_all("paths => paths.map((path) => path.getAttribute('d'))"))
+
+    saved = {
+        (tuple(row[name] or None for name in groups), row.get("@time")): round(Decimal(row["n"]), 6)
+        for row in csv_rows(page)
+    }
+    assert {(group, minute and zoned(minute, NEW_YORK)): n for (group, minute), n in table.items()} == saved
+    if function != "p95":
+        cells = page.locator(".grid td.measure").all_text_contents()
+        assert [text_of(n) for n in saved.values()][:1_000] == cells
+
+
+def test_a_filled_table_and_a_column_without_early_values_are_charted_whole(page, log):
+    span = {"step": "1m", **around(ORDERS_BEGIN + timedelta(minutes=30), 1)}
+    for query in ("max(price) as n by region | fill", "max(price) if (region=new) as n by bin(1m), region"):
+        page.goto(url(log, q=f"ordered | stats {query}", **span))
+        expect(page.locator(".coverage")).to_contain_text("8 of 31 series")
+        expect(page.locator(".keys li bdi").first).to_have_text("new")
+
+
+def test_only_means_and_the_like_are_rounded_and_a_tooltip_has_their_digits(page, log):
+    stats = "sum(amount) as s, max(amount) as m, mean(fee), p99(amount), max(fee) as f"
+    page.goto(url(log, q=f"paid | stats {stats} | math s - m as rest, f + 0.1 as more, s / 7 as daily"))
+    numbers = page.locator(".numbers dd")
+    expect(numbers).to_have_text(["1,234.56", "1,234.5", "0.1", "1,235", "0.2", "0.06", "0.3", "176.4"])
+    expect(numbers.nth(3)).to_have_attribute("title", "1,234.5")
+
+    page.goto(url(log, q="paid", of="amount", stat="sum"))
+    expect(page.locator(".keys b")).to_have_text("1,234.56")
+    assert [{"sum": "1,234.56"}] == [points for _, points in tips(page) if points]
+
+
+def test_the_page_and_the_command_line_remove_the_noise_of_floats_alike(page, log):
+    chance = random.Random(3)
+    expected, floats = [], []
+    for _ in range(500):
+        left, right = (Decimal(chance.randrange(10 ** chance.randint(1, 7))) / 100 for _ in range(2))
+        for exact, noisy in (
+            (left * right / 100, float(left) * float(right) / 100),
+            (left + right, float(left) + float(right)),
+            (right % 1, float(left + right % 1) - float(left)),
+        ):
+            if len(exact.as_tuple().digits) <= 12:
+                expected.append(float(exact))
+                floats.append(noisy)
+    page.goto(url(log))
+    show = "async (all) => { const { precise } = await import('./assets/format.js'); return all.map(SHOW); }"
+    shown = page.evaluate(show.replace("SHOW", "(value) => precise(value, 'float')"), floats)
+
+    assert expected == [float(text.replace(",", "")) for text in shown]
+    assert expected == [float(number_text(value, "float")) for value in floats]
+
+
+def test_the_csv_of_messages_has_the_times_of_the_page_also_in_utc(page, log):
+    span = around(CHANGES[NEW_YORK], 2)
+    times = sorted(time.timestamp() * 1_000 for time, _ in REQUESTS if span["from_"] <= time.isoformat() < span["to"])
+    page.goto(url(log, q="served", **span))
+    assert [zoned(time, NEW_YORK) for time in times] == [row["time"] for row in csv_rows(page)]
+
+    page.evaluate("localStorage.setItem('threefold-utc', '1')")
+    page.reload()
+    assert [zoned(time, "UTC") for time in times] == [row["time"] for row in csv_rows(page)]
+
+
+def test_the_word_about_a_failed_download_goes_away(page, log):
+    page.goto(url(log, q="billed | stats count()"))
+    expect(page.locator(".numbers dd")).to_have_text("6")
+    page.route("**/v1/table?*", lambda route: route.fulfill(status=503, json={"message": "busy"}))
+    page.get_by_role("button", name="Download CSV").click()
+    expect(page.locator(".downloads")).to_contain_text("not saved: busy")
+
+    page.clock.run_for(11_000)
+    expect(page.locator(".downloads")).not_to_contain_text("not saved", timeout=5_000)
 
 
 def test_a_bin_sets_the_step_of_the_chart_and_one_that_is_too_short_is_refused(page, log):

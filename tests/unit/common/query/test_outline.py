@@ -154,6 +154,23 @@ def test_a_table_says_whether_it_needs_a_step_or_a_start(query, needs):
     assert needs == (table.needs_step, table.needs_start)
 
 
+@pytest.mark.parametrize(
+    ("precision", "queries"),
+    [
+        (
+            "exact",
+            ["stats sum(a)", "stats last(seconds(a))", "math a / 3 as b | stats distinct(b)", "math round(a / 3)"],
+        ),
+        ("float", ["math a * b as c | stats sum(c)", "math a / 100", "math round(a / 3, 2)", "math abs(a - b)"]),
+        ("rounded", ["stats rate()", "stats stddev(a)", "stats p95(a) as p | stats max(p)", "math a / b + 1"]),
+    ],
+)
+def test_a_column_says_which_of_its_digits_to_show(precision, queries):
+    for query in queries:
+        columns = outline(f"| {query} | limit 1").table.columns
+        assert precision == [column for column in columns if column.kind == "number"][-1].precision, query
+
+
 def test_a_series_keeps_its_steps_and_all_groups():
     series = outline("| stats count() as n by host | where n>5 | limit 3 | fields n as m, host").table.series
 

@@ -109,7 +109,7 @@ test("a chart has a series for each row, in which a quiet step counts 0 and has 
   const counted = await loadTimeline(get, countsOf(), TABLE, { measure: "n" });
   const measured = await loadTimeline(get, countsOf(), TABLE, { measure: "slow" });
 
-  assert.match(requestOf(get.mock.calls[0].arguments[0]).q, /^over time \| where -"host"=\* OR "host"="a" \|/);
+  assert.match(requestOf(get.mock.calls[0].arguments[0]).q, /^over time \| where "host"~".*a\$" OR -"host"=\* \|/);
   assert.deepEqual(
     counted.series.map(({ name }) => name),
     ["no value", "a"],
