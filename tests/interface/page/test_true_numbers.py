@@ -86,8 +86,8 @@ def draw_orders():
         is_late = minute >= 55 and chance.random() < 0.3
         path = chance.choice(["/late", "/later"] if is_late else odd if chance.random() < 0.1 else paths)
         region = "new" if is_late else f"r{chance.randrange(30)}"
-        cents += 2_000_000 if is_late else 1_000_000 if path in odd else 0
-        fields = {"region": region, "price": cents / 100} | ({"path": path} if path else {})
+        extra = 2_000_000 if is_late else 1_000_000 if path in odd else 0
+        fields = {"region": region, "price": (cents + extra) / 100} | ({"path": path} if path else {})
         orders.append((ORDERS_BEGIN + timedelta(minutes=minute), {"msg": "ordered", **fields}))
     return orders
 
