@@ -123,7 +123,8 @@ def test_a_narrow_terminal_first_shortens_times_and_then_drops_statistics_but_no
 
 
 def test_a_terminal_gets_texts_on_the_left_and_rounded_numbers_on_the_right():
-    lines = table_module._aligned_lines(Table(["host", "n"], [["a", 0.123456], [None, 12.34567], ["b", 0]]))
+    table = Table(["host", "n"], [["a", 0.123456], [None, 12.34567], ["b", 0]])
+    lines = table_module._aligned_lines(table, {"n": "rounded"})
     assert ["host         n\n", "a       0.1235\n", "(none)  12.346\n", "b            0\n"] == list(lines)
 
 
