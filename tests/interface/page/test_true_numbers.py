@@ -223,7 +223,7 @@ def p95(prices):
         ("sum", sum, ["region"], True, "", None),
         ("p95", p95, ["path"], True, " | sort n", None),
         ("p95", p95, ["path", "region"], False, "", None),
-        ("max", max, ["region", "path"], True, " | where n<25000 | limit 1900", lambda n: n < 25_000),
+        ("max", max, ["region", "path"], True, " | where n<25000 | limit 2000", lambda n: n < 25_000),
         ("min", min, ["path", "region"], False, " | math n * 3 - n - n as n | where n<20000", lambda n: n < 20_000),
     ],
 )
