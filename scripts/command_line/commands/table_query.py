@@ -11,7 +11,7 @@ import click
 from rich.cells import cell_len
 
 from common.query.grouping.time_buckets import EXAMPLES
-from scripts.client import Table
+from scripts.client import Error, Table
 from scripts.client.printing import FORMATS
 from scripts.client.search import Parameters
 from scripts.client.tables import Cell
@@ -80,11 +80,15 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
 
 
 def _precisions(terminal: Terminal, search: Parameters, result: Table) -> dict[str, str]:
-    """The precision of each column by its name, if the server states it. Only decimals are worth that request."""
-    if not any(isinstance(value, float) for row in result.rows for value in row):
+    """Ask the server for the precision of each column, by name. A table without decimals needs no such request."""
+    queries = search.get("q")
+    has_decimals = any(isinstance(value, float) for row in result.rows for value in row)
+    if not (queries and has_decimals):
         return {}
-    queries = search["q"]
-    outline = terminal.client().find_outline(queries if isinstance(queries, str) else queries[-1])
+    try:
+        outline = terminal.client().find_outline(queries if isinstance(queries, str) else queries[-1])
+    except Error:  # The table is complete, so it is printed unrounded. A long query may not fit into a URL.
+        return {}
     columns = outline["table"]["columns"] if outline["table"] else []
     return {column["name"]: column["precision"] for column in columns if "precision" in column}
 
