@@ -144,7 +144,7 @@ def alert(
 
 
 def settings_of(response: Alert) -> Members:
-    """Return what `If-Match` compares of a rule. Its state is left out, so a mute is no conflicting change."""
+    """Return what `If-Match` compares of a rule. Its state is left out, so a mute is not a conflict."""
     shown = to_builtins(response)
     return {name: shown.get(name) for name in AlertRequest.__struct_encode_fields__}
 

@@ -2,7 +2,7 @@
 
 It serves rules, saved searches, marks and notes. An object's entity tag has a short hash of each of its members, so a
 refusal can say which members have changed, although no earlier version is kept. A refusal also has the current tags.
-With them, a client replaces the version that it was told of, and still no later one.
+A client can repeat its request with these to replace exactly that version, but not a later one.
 
 The host that receives a request checks it. Two hosts may both accept a change at the same moment; the later one wins.
 """

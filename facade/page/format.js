@@ -71,8 +71,8 @@ export function amount(value, digits = 3) {
 }
 
 /**
- * A number by the `precision` of its column in the outline of a query: "exact", "float" or "rounded". Only the last is
- * cut to about `digits` significant digits.
+ * Format a number for the `precision` that a query's outline gives its column: "exact", "float" or "rounded". Only a
+ * rounded one is cut to about `digits` significant digits.
  */
 export function precise(value, precision, digits) {
   if (precision === "exact") return amount(value, ALL_DIGITS);

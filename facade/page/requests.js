@@ -17,7 +17,7 @@ const CLOCK_MS = 2000; // a smaller difference from the server's clock is ignore
 const PART = 500; // events that are decoded at once
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|:\s*(-?\d[\d.eE+-]*)/g; // in JSON; only numbers that are values of members
 
-/** An error response; `status` is the HTTP status, `position` that of a syntax error, `etags` of a conflict. */
+/** An error response with its HTTP `status`. A syntax error has a `position`, and a conflict the current `etags`. */
 export class Refused extends Error {
   constructor(status, message, { position, etags } = {}) {
     super(message);

@@ -54,7 +54,7 @@ export function write(method, url, { body, headers: given } = {}) {
   return running.get(key);
 }
 
-/** Describe a failed change. `verb` is such as "saved". If the failure has a `subject`, the text is to follow that. */
+/** Describe a failed change. `verb` is such as "saved". If the failure has a `subject`, the caller puts that first. */
 export function failureText({ mayBeDone, message, subject }, verb) {
   if (subject) return `${mayBeDone ? "may not have been" : "was not"} ${verb}: ${visible(message)}`;
   return `${mayBeDone ? `It may have been ${verb}, but that is not confirmed` : `Not ${verb}`}: ${visible(message)}`;

@@ -636,8 +636,8 @@ def _hazelcast_status(
 ) -> HazelcastStatus:
     """Build the status of the Hazelcast map from the logging nodes' reports, which are keyed by address.
 
-    `configured` has the addresses of the members that should exist. `silent_starters` has, by the address of a member,
-    the node that has started it and does not answer now.
+    `configured` has the addresses of the members that should exist. `silent_starters` maps the address of a member to
+    the node that started it, for the nodes that do not answer now.
     """
     feeders = [address for address, report in reports.items() if report.map]
     # The feeder, the node that copies messages into the map, has the latest counts. Without one, ask all nodes.

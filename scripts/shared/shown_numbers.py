@@ -1,13 +1,13 @@
 """Writes the numbers of tables for people. The page has a copy in format.js, and a test compares both."""
 
-FLOAT_DIGITS = 15  # significant ones that every float keeps
-TRUSTED_DIGITS = 13  # Noise hardly ever leaves a number this short.
-FEWEST_DIGITS = 6  # that are left after a subtraction of similar numbers, as far as noise is looked for
+FLOAT_DIGITS = 15  # Every float keeps this many significant digits.
+TRUSTED_DIGITS = 13  # A number with at most this many digits is shown as it is, because noise makes longer ones.
+FEWEST_DIGITS = 6  # Subtracting similar numbers moves the noise forward. The search for it ends at this many digits.
 TINY = 1e-9  # A long number below this is the noise around 0.
 
 
 def number_text(value: float, precision: str) -> str:
-    """A number by the `precision` of its column in the outline of a query: `exact`, `float` or `rounded`.
+    """Format a number for the `precision` that a query's outline gives its column: `exact`, `float` or `rounded`.
 
     A rounded one has three decimals, or four significant digits if it is small.
     """
@@ -17,7 +17,7 @@ def number_text(value: float, precision: str) -> str:
 
 
 def _without_noise(value: float) -> float:
-    """The decimal that a result of floats stands for, such as 0.06 for 1234.56 - 1234.5 = 0.05999999999994543.
+    """Return the decimal that a formula's float stands for, such as 0.06 for 1234.56 - 1234.5 = 0.05999999999994543.
 
     Noise shows as a long number whose decimals have a run of zeros or nines.
     """

@@ -66,9 +66,7 @@ class OutlinedColumn(Struct, frozen=True):
     is_step: Annotated[bool, Meta(description="It has the starts of steps of time")]
     source: Annotated[str | None, Meta(description="The field or dimension of `search` whose values it has")]
     when_quiet: Annotated[float | None, Meta(description="Its value in a step without messages")]
-    precision: Annotated[
-        str, Meta(description="Show its numbers `exact`, without the noise of a `float` formula, or `rounded`")
-    ]
+    precision: Annotated[str, Meta(description="How to show its numbers: `exact`, `float` (drop noise) or `rounded`")]
 
 
 class OutlinedSeries(Struct, frozen=True):

@@ -184,7 +184,7 @@ class AggregateFunction(Function):
         reads_numbers: its values are read as numbers. Otherwise they are passed as they are.
         without_values: its result for a group that has no values.
         when_quiet: its result for a step of time that `fill` adds.
-        precision: that of its result, if its values are exact.
+        precision: which digits of its result are worth showing, given exact values.
         ignores_zeros: additional rows with the value 0 would hardly change its result.
         needs_range: its result depends on the length of the step or of the range.
         picks_row: its result is the value of one row, which is chosen by its position.

@@ -4,6 +4,7 @@ These nodes are part of the plan that is sent to the logging nodes. The function
 reads, and the type and unit of its result.
 """
 
+import math
 from collections.abc import Iterator
 from typing import Annotated
 
@@ -150,9 +151,13 @@ def precision_of(formula: Formula, schema: Schema) -> Precision:
         return Precision.EXACT
     operands = [precision_of(operand, schema) for operand in formula.operands]
     divisor = formula.operands[-1]
-    if formula.function == "/" and isinstance(divisor, Constant) and f"{divisor.number:e}".startswith("1.000000e"):
+    if formula.function == "/" and _is_power_of_ten(divisor):
         return max(Precision.FLOAT, *operands)  # A power of ten only moves the point, as in `cents / 100`.
     return _scalar(formula.function).precision_of(operands)
+
+
+def _is_power_of_ten(formula: Formula) -> bool:
+    return isinstance(formula, Constant) and formula.number > 0 and math.log10(formula.number).is_integer()
 
 
 def mixes_units(formula: Formula, schema: Schema) -> bool:

@@ -74,10 +74,8 @@ SAMPLE_LINES = 50
 SAMPLES_AT_ONCE = 4
 UNLEVELLED_LINES = 500  # So many of a source's newest lines without a level are searched for an unknown one.
 SAMPLES_S = 20.0  # No further sample is read after this time.
-SPREAD_POINTS = (
-    20  # The share with a time may be estimated at so many points of a source, with equally many lines between.
-)
-POINT_LINES = 10  # So many lines are read at each of them.
+SPREAD_POINTS = 20  # To estimate its share with a time, a source is sampled at so many evenly spread points.
+POINT_LINES = 10  # So many lines are read at each point.
 MOSTLY_DATED = 0.9  # If this share of the newest lines has a time, misdated ones cannot have skewed it much.
 SIBLINGS = 10  # A drafted `start` is tried on the samples of this many sources of its service, the largest first.
 USUAL_SHARE = 0.8  # By chance, a format's share of all lines may be this fraction of its share in the sample.
@@ -104,9 +102,7 @@ class ListedSource(Struct, frozen=True):
     last_seen: Annotated[str, Meta(description="The time of the newest one")]
     level_share: Annotated[_Share, Meta(description="The share of them that is stored with a level")]
     sampled: Annotated[int, Meta(description="Number of its newest records that were read again")]
-    time_share: Annotated[
-        _Share | None, Meta(description="The estimated share of its records with a time of their own")
-    ]
+    time_share: Annotated[_Share | None, Meta(description="The estimated share of records with a time of their own")]
     format: Annotated[str | None, Meta(description="What reads most of these now; `auto` for the usual rules")]
     remedy: Annotated[Remedy | None, Meta(description="Null if nothing would read the sample better")]
     older_query: Annotated[str, Meta(description="If older lines lack `format`: a query that applies it")]
@@ -148,8 +144,8 @@ class _LinesOfSource(NamedTuple):
 
     Attributes:
         newest: its newest lines.
-        current: those by which it is judged. If lines have been stored with its present format, these are the newest
-            ones that do not predate that format.
+        current: the lines by which it is judged. These are the same, unless the source has got a new format. Once lines
+            are stored with that format, they replace those that predate it.
     """
 
     newest: Sequence[SampledLine] = ()
@@ -309,9 +305,13 @@ class SourceSurvey:
             return None
         in_wrong_zone = misdated_lines(lines)
         share = (sum(line.was_dated for line in lines) - sum(line.was_dated for line in in_wrong_zone)) / len(lines)
-        # Only live lines show a wrong zone, and only the sample leaves out the lines that predate a format.
-        is_representative = self._counts[key].lines <= len(lines) or in_wrong_zone or lines is not sample.newest
-        if is_representative or share >= MOSTLY_DATED or time.monotonic() >= deadline_s or self._must_end():
+        has_all_lines = self._counts[key].lines <= len(lines)
+        if has_all_lines or share >= MOSTLY_DATED:
+            return share
+
+        # Older lines would mislead if they predate the format, or hide a wrong zone, which only live lines reveal.
+        has_new_format = lines is not sample.newest
+        if has_new_format or in_wrong_zone or time.monotonic() >= deadline_s or self._must_end():
             return share
 
         # Many programs write no time at all. Their oldest lines show that, which saves the scan of the whole source.
@@ -320,7 +320,7 @@ class SourceSurvey:
             if not any(line.was_dated for line in self._parsed(oldest[::-1])):
                 return share
 
-        # Each point stands for the same number of lines. In a small source, only the lines nearest to it do.
+        # In a small source, a page reaches into the part of the next point, so only its nearest lines count.
         nearest = max(self._counts[key].lines // (2 * SPREAD_POINTS), 1)
         pages = self._client.scheduler.all(
             partial(self._newest_messages, key, "", POINT_LINES, time_ms) for time_ms in self._spread_times_ms(key)

@@ -53,7 +53,7 @@ class LevelPlaces:
     def remedy(self, messages: Iterable[Message], formats: FormatChoice, format_name: str) -> Remedy | None:
         """Return the advice that names the unknown words in some messages that `query` has selected, if any.
 
-        A message to which today's `formats` give a level was merely stored before them, so it does not count.
+        A message is skipped if the current `formats` find its level, because it was only stored before they existed.
         """
         words = Counter[str]()
         example = example_place = ""

@@ -56,7 +56,7 @@ def post_note(services: QueryServices, request: falcon.Request, response: falcon
         for topic in _topics_of_error(services, request, body)
     ]
 
-    # This may search the log, so it is done before other changes have to wait.
+    # This may search the log, so it runs before the lock is taken, which other changes wait for.
     members = _members_of_error(services, request, body, notes) if request.get_header("If-Match") is not None else []
 
     with replicated_objects.exclusively(client):

@@ -101,7 +101,7 @@ export class Counts {
     this.stopped.abort();
   }
 
-  /** Count again, because many messages were stored that will not arrive. */
+  /** Count again, because the stream has skipped many messages. Their number is unknown, but counts as `isBehind`. */
   catchUp() {
     this.uncounted += BEHIND;
     if (this.done) this.laterView ??= this.successor?.view ?? this.view;
@@ -213,7 +213,7 @@ export class Counts {
     await this.count(this.done ? Math.max(this.scale.beginOf(time), this.scale.from) : this.scale.from);
   }
 
-  /** Count `laterView` out of sight, and then take over its numbers. During an outage, keep ours and try again. */
+  /** Count `laterView` out of sight, and then take over its numbers. In an outage, keep the old ones and retry. */
   async countLaterView() {
     // As the successor seems to be counting, it only notes the recounts that it needs, and leaves them to our loop.
     const successor = Object.assign(new Counts(this.laterView, () => {}), { stopped: this.stopped, isCounting: true });

@@ -7,7 +7,7 @@ import { RANK, rankByLook } from "../log/field-ranking.js";
 import { useAnswer } from "../log/refresh.js";
 import { quoted, tableUrl, urlOf, withTerm } from "../search/query-builder.js";
 
-const FIELDS = 30; // that are counted
+const FIELDS = 30; // The values of at most so many fields are counted.
 // The names of fields for those who are affected, as `wordsOf` writes them: first people, then their sessions.
 const WHO = [
   /\b(?:user|enduser|usr|customer|account|tenant|org|organi[sz]ation|member) ?(?:id|name|email)?$|\b(?:uid|email)$/,
@@ -46,7 +46,7 @@ async function loadSpread(get, view, terms) {
   };
 }
 
-/** Those who are affected come first, and what only describes a message comes last. Otherwise, frequent fields lead. */
+/** The sort key of a field: users and sessions come first, and levels, statuses and durations last. */
 function placeOf({ name, values }) {
   const words = wordsOf(name);
   const who = WHO.findIndex((names) => names.test(words));

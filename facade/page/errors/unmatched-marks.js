@@ -14,7 +14,7 @@ export function UnmatchedMarks({ topic }) {
   const fail = ({ message }) => setAnswer({ note: message });
   const load = () => jsonOf(`v1/marks?check=true&${search}`).then(setAnswer, fail);
   const editing = useEditing();
-  const [lastId, setLastId] = useState(null); // of the mark that was last to be removed
+  const [lastId, setLastId] = useState(null); // the mark of the last removal, which an override repeats
   function remove(id, seen) {
     setLastId(id);
     editing.attempt("removed", () => sendEdit("DELETE", `v1/marks/${id}?${search}`, { seen }).then(load));

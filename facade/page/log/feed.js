@@ -45,7 +45,7 @@ export function useFeed(view, onArrived) {
 
 /**
  * view: `search` is the query, `levels` those that are shown (all if there are none), `from` and `to`
- * bounds in RFC 3339 ("" for none). With `id`, the messages around that one. Without that and `to`, it is live.
+ * bounds in RFC 3339 ("" for none). With `id`, the messages around that one. It is live unless it has `id` or `to`.
  * changed: called after each change of the attributes.
  * onArrived: called with new messages.
  * pages: those of the view before, which are shown until the first answer.
@@ -71,9 +71,9 @@ class Feed {
     this.connections = 0; // so far
     this.skips = 0; // how often the stream has begun anew at the end of the log, and so left messages out
     this.isBehind = false; // more than a page of messages lies between the position and the end of the log
-    this.unchecked = 0; // messages that have arrived since the last check of that
+    this.unchecked = 0; // messages that have arrived since `isBehind` was last checked
     this.isChecking = false;
-    this.row = 0; // the first one that the user sees
+    this.row = 0; // the first row that the user sees
     this.readMs = 0; // when the server last said that it has no newer message
     this.paused = false; // by the user
     this.held = false; // because the user reads
@@ -200,7 +200,7 @@ class Feed {
     this.flush(); // what arrived meanwhile had to wait for the new cursor
   }
 
-  /** Load the newer messages above a linked one, also those that were stored after the list had reached the newest. */
+  /** Load the messages above a linked one. If the list has already reached the newest, look for new ones. */
   newer() {
     this.above ??= { after: this.pages.first?.id ?? this.view.id };
     return this.more("above", true);
@@ -295,7 +295,7 @@ class Feed {
         this.unchecked = 0;
         const rest = await jsonOf(`${this.urlAt(this.position)}&limit=${PAGE}`, { signal }).catch(() => ({}));
         if (signal.aborted) return;
-        this.isBehind = Boolean(rest.more); // The stream itself reports a failure.
+        this.isBehind = Boolean(rest.more); // A failed check is ignored, because the stream reports outages.
         const isReading = this.paused || this.held || (this.view.oldestFirst && this.row > 0);
         if (this.isBehind && this.connected && !isReading) {
           this.stream.abort();

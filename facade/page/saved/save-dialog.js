@@ -108,7 +108,7 @@ function SavedSearches() {
   </div>`;
 }
 
-/** Each opening reads the list anew. `runTyped` searches for a text that is only typed, so that it is what is saved. */
+/** Each opening reads the list anew. It first runs a query that was typed without Enter, so that this one is saved. */
 export function SavedButton({ runTyped }) {
   const dialog = useRef(null);
   const [openings, setOpenings] = useState(0);

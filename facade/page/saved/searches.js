@@ -42,7 +42,10 @@ export async function removeSearch(name, seen) {
   sessionStorage.removeItem(OPENED_KEY + name);
 }
 
-/** `searches` by name, read whenever `round` changes; `reload` reads them again. They outlast the `error` of an outage. */
+/**
+ * The `searches`, sorted by name. They are read whenever `round` changes, and on `reload`. During an outage, the last
+ * ones stay, together with the `error`.
+ */
 export function useSearches(round) {
   const [state, setState] = useState({});
   async function reload() {

@@ -73,7 +73,7 @@ export function SearchBox({ view, topics, position, input, onSearch, onHelp }) {
   useLayoutEffect(() => {
     input.current.value = view.search;
     close();
-  }, [view]); // Back also drops what was typed if it leads to another view of the same search.
+  }, [view]); // Not only `view.search`: Back must drop a typed text even if the search stays the same.
   useLayoutEffect(() => {
     document.getElementById(`suggestion-${chosen}`)?.scrollIntoView({ block: "nearest" });
   }, [chosen]);

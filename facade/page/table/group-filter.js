@@ -16,7 +16,7 @@ export function narrowedTo(query, columns, groups) {
     // A filter would test the elements of an array, and not its text.
     .filter(({ kind, values }) => kind === "text" && values.length && !values.some((value) => value?.startsWith("[")));
   let narrowed = query;
-  // The column with the most values is likely to have the most others, so it gets its room first.
+  // A filter on the column with the most values probably excludes the most groups, so it gets its room first.
   for (const { name, values } of testable.sort((a, b) => b.values.length - a.values.length)) {
     const room = (1 - SYNTAX_SHARE) * (QUERY_CHARACTERS - narrowed.length);
     const share = Math.min(room / values.length - "^$|".length, VALUE_CHARACTERS.most);

@@ -98,8 +98,8 @@ export async function loadTimeline(get, counts, table, display) {
 }
 
 /**
- * The `peaks` of a table's groups, highest first: each is the highest value of `measure`, followed by the values of the
- * `dimensions`. `hasMore` if there are further, lower groups. The server chooses them if the page lacks some rows.
+ * Rank a table's groups. Each of the `peaks` is an array of a group's highest `measure` and its `dimensions`, the
+ * highest first. `hasMore` says that lower groups are left out. If the page lacks some rows, the server ranks them.
  */
 async function loadPeaks(get, counts, table, measure, dimensions) {
   const isPartial = table.hasMore && dimensions.length > 0;

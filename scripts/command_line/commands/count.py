@@ -382,7 +382,7 @@ def _label(value: str | None) -> str:
 
 
 def _format_statistic(name: str, number: float | None) -> str:
-    """A sum, a minimum or a maximum keeps all its decimals on a terminal. None becomes ""."""
+    """Format a statistic. On a terminal, a sum, a minimum or a maximum keeps all its decimals. None becomes ""."""
     if number is None:
         return ""
     if name in ("sum", "min", "max") and sys.stdout.isatty():

@@ -45,8 +45,8 @@ STORE_AGAIN_ADVICE = 'to store them a second time, with the remedy (follow "Read
 def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | None) -> None:
     """List each service with its files or containers, how their lines are read, and how to parse them better.
 
-    `level` is the share of the lines that have a level. `time` is the share of the newest ones that have a time of
-    their own. Each remedy has been tried on the newest lines.
+    `level` is the share of the lines that have a level. `time` is the estimated share that have a time of
+    their own. Each remedy has been tried on the newest lines. `unchecked` means that there was no time for that.
     """
     with SearchProgress():
         document = terminal.client().find_sources({**search, **query((), top=str(top), **given)})
@@ -95,6 +95,7 @@ def _print_table(listed: Sequence[Source]) -> None:
 
 def _cells(source: Source) -> list[str]:
     """Return the cells of a source's row, in the order of COLUMNS."""
+    without_remedy = "-" if source.sampled else "unchecked"
     return [
         escaped(source.service or "-"),
         escaped(source.file or source.container or "-"),
@@ -103,7 +104,7 @@ def _cells(source: Source) -> list[str]:
         escaped(source.format or "-"),
         _percent(source.level_share),
         _percent(source.time_share),
-        source.remedy.kind if source.remedy else "-" if source.sampled else "unchecked",
+        source.remedy.kind if source.remedy else without_remedy,
     ]
 
 
