@@ -10,6 +10,7 @@ That needs the parts in one request, so our own senders do not end a request amo
 import bisect
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -31,6 +32,8 @@ _LINKS = (PART, ENTRY, MOVED)
 DividerFactory = Callable[[LogRecord], Divider]
 Prepare = Callable[[Sequence[EntryPart], Sequence[LogRecord]], list[LogRecord]]
 
+AfterItems = Literal["more", "pause", "end"]  # what follows some items of a stream
+
 
 class WaitingParts:
     """Holds back the items of a stream while a long entry in it is unfinished, so that its parts are sent together."""
@@ -40,7 +43,7 @@ class WaitingParts:
         self._parts: list[EntryPart] = []
         self._characters = 0
 
-    def released(self, items: Iterable[Item], *, has_paused: bool = False) -> list[Item]:
+    def released(self, items: Iterable[Item], after: AfterItems) -> list[Item]:
         """Add some items, and return those that need not wait. After a pause, only a part at the very end waits."""
         for item in items:
             if isinstance(item, LogRecord):
@@ -50,8 +53,8 @@ class WaitingParts:
             self.items.append(item)
 
         open_rows = [part.row for entry in entries_among(self._parts) if may_continue(entry) for part in entry]
-        waits = len(self.items) - 1 in open_rows if has_paused else bool(open_rows)
-        if waits and len(self.items) < HELD_RECORDS and self._characters < WAITING_CHARACTERS:
+        waits = len(self.items) - 1 in open_rows if after == "pause" else bool(open_rows)
+        if waits and after != "end" and len(self.items) < HELD_RECORDS and self._characters < WAITING_CHARACTERS:
             return []
         released, self.items, self._parts, self._characters = self.items, [], [], 0
         return released

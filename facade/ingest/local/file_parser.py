@@ -30,7 +30,7 @@ from facade.ingest.parsing.logfile import LineCounts, LogFile
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import Dated, DecodedBatch, Item, LogRecord
-from facade.ingest.resent_parts import WaitingParts
+from facade.ingest.resent_parts import AfterItems, WaitingParts
 
 STALE_S = 60  # when following, undated lines get the time of the last dated line for this long after it was read
 
@@ -71,6 +71,8 @@ class FileParser:
         self._read_bytes = 0  # of that input
         self._formats = cache(formats)
         self._header_format: CompiledFormat | None = None  # see LineReader
+        self._waiting = WaitingParts()
+        self._originals: list[LogRecord | None] = []  # for each waiting record that took the time in its line
         self.counts = LineCounts()
 
     @property
@@ -100,22 +102,22 @@ class FileParser:
         self._settler = TimeSettler(self._inference.timestamps)
         self._path = path
         self._read_bytes = 0
-        waiting = WaitingParts()
+        self._waiting, self._originals = WaitingParts(), []
         latest = None  # the time in the last dated line
         dated_at = time.monotonic()  # when that line was read
         for lines in text_lines(self._checking_utf8(self._counted(chain([first], remaining)))):
             file = file or self._file_of(lines)
             # Lines without a time inherit that of the last dated line, but not once STALE_S has passed.
             if latest and time.monotonic() - dated_at > STALE_S:
-                yield from self._store(waiting.released(file.forget_time()))
-            yield from self._store(waiting.released(file.add(lines)))
+                yield from self._store(file.forget_time())
+            yield from self._store(file.add(lines))
             if has_paused():
-                yield from self._store(waiting.released(file.pause(), has_paused=True))
+                yield from self._store(file.pause(), "pause")
             if file.latest_time != latest:  # after the pause, because a held entry has not set its time yet
                 latest = file.latest_time
                 dated_at = time.monotonic()
         if file:
-            yield from self._store([*waiting.items, *file.end()])
+            yield from self._store(file.end(), "end")
 
     def _file_of(self, first_lines: list[str]) -> LogFile:
         """Return the parser for an input. Unlike a log that grows, one that begins like indented JSON is that."""
@@ -132,7 +134,7 @@ class FileParser:
                 self.counts.is_not_utf8 |= b"\0" not in chunk
             yield chunk
 
-    def _store(self, inferred: Iterable[Item]) -> Iterator[dict[str, Any]]:
+    def _store(self, inferred: Iterable[Item], after: AfterItems = "more") -> Iterator[dict[str, Any]]:
         """Extract times and fields from the texts of records, store the records, and yield a result for each.
 
         An item is a record, a batch of records, or an error. The result for an error has its text as `message`.
@@ -161,16 +163,21 @@ class FileParser:
         written_ns, reaches_end = self._last_write()
         records = list(self._settler.settled(records, written_ns, reaches_end=reaches_end))
 
+        # Records wait only after they were read, because `inferred` needs the time of each before it yields the next.
+        self._originals += map(originals.get, range(len(records)))
+        records = self._waiting.released(records, after)
+        released_originals, self._originals = self._originals[: len(records)], self._originals[len(records) :]
+
         # Store the records, and yield their results in order, with the errors in their places. A result without an id
         # is a refusal.
         results = self._results([record for record in records if isinstance(record, LogRecord)], storable_ns)
-        for index, record in enumerate(records):
+        for record, original in zip(records, released_originals, strict=True):
             result = next(results) if isinstance(record, LogRecord) else {"message": str(record)}
-            if index in originals and "id" not in result:
+            if original and "id" not in result:
                 # The time in the line may be older than retention, which only the server knows. So the record is sent
                 # again with the shipper's time: with the empty range, the reader accepts no time from the line.
                 reader = LineReader(self._inference.timestamps, range(0), defaults=self._fields, formats=formats)
-                (result,) = self._results([reader.read(originals[index])], storable_ns)
+                (result,) = self._results([reader.read(original)], storable_ns)
             yield result
         yield from results  # raises the error of a batch that was not confirmed
 
