@@ -43,9 +43,10 @@ def test_an_error_that_is_resolved_from_the_chat_is_silent_until_a_release_break
 
         def reports():
             """Return the shop's notifications, once the rule has reported a later error of another service."""
-            service = f"probe-{len(chat.requests)}"
-            client.send("the probe has failed", service=service, level="error")
-            eventually(lambda: service in str(chat.notifications))
+            for _ in range(2):  # The first may be found together with the shop's error, and be delivered before it.
+                service = f"probe-{len(chat.requests)}"
+                client.send("the probe has failed", service=service, level="error")
+                eventually(lambda service=service: service in str(chat.notifications))
             sent = {entry["id"]: entry for request in chat.requests[:] for entry in request.notifications}
             return [entry for entry in sent.values() if entry["group"]["@service"] == "shop"]
 
