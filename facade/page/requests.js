@@ -19,8 +19,9 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|:\s*(-?\d[\d.eE+-]*)/g; // in
 
 /** An error response with its HTTP `status`. A syntax error has a `position`, and a conflict the current `etags`. */
 export class Refused extends Error {
-  constructor(status, message, { position, etags } = {}) {
+  constructor(status, message, { position, etags, type } = {}) {
     super(message);
+    this.isFromServer = Boolean(type); // A proxy sends no problem document.
     this.status = status;
     this.position = position;
     this.etags = etags;

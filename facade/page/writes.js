@@ -23,7 +23,8 @@ export async function sendEdit(method, url, { seen, body, explain }) {
   try {
     return await write(method, url, { body, headers: { "If-Match": tags.join(", ") } });
   } catch (error) {
-    if (isRemoval && error.status === GONE) return { headers: new Headers() }; // A colleague has removed it already.
+    const wasRemovedAlready = isRemoval && error.status === GONE && error.isFromServer;
+    if (wasRemovedAlready) return { headers: new Headers() };
     const explanation = error.etags && (await explain?.(error).catch(() => null)); // The server's message will do.
     throw Object.assign(error, { isRemoval, message: explanation || error.message });
   }
