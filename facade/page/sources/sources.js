@@ -115,7 +115,8 @@ function Listing({ view }) {
   if (!answer) return html`<p role="status">Reading the sources …</p>`;
   const { sources, notes, hint } = answer;
   const rows = sources.map((source, index) => rowOf(source, index, view));
-  const caption = "Level and time are the shares of the lines that have a level, and a time of their own.";
+  const caption =
+    "Level and time are the shares of the lines that have a level, and a time of their own. Time leaves out the lines that predate a format.";
   return html`
     <${Stale} reason=${outage} />
     ${[hint, ...notes].filter(Boolean).map((note) => html`<p class="notice">${withCode(note)}</p>`)}

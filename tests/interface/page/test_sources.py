@@ -70,6 +70,18 @@ def test_advice_shows_code_without_its_backticks(strict_page, module_host):
     expect(advice).not_to_contain_text("`")
 
 
+def test_misdated_lines_do_not_skew_the_share_with_a_time(strict_page, module_host):
+    """They got the time of their arrival, so they are the newest."""
+    dated = [f"2025-11-04 08:{n // 60:02}:{n % 60:02} INFO paid\n" for n in range(340)]
+    text = "".join([*dated, *(f"INFO call {n} has ended\n" for n in range(60))])
+    body = collect_body(text.encode(), fields={"collector.service": "calls", "log.file.path": "/calls.log"})
+    assert strict_page.request.post(url(module_host, "/v1/collect"), data=body).ok
+
+    strict_page.goto(url(module_host, "/sources", q="@service=calls"))
+
+    expect(strict_page.locator("tbody td")).to_contain_text(["400", "85%"])
+
+
 def test_a_mended_log_needs_no_remedy_and_a_source_that_was_not_sampled_says_so(strict_page, module_host, tmp_path):
     def jobs(numbers):
         lines = [f"<20251104-08{n // 60:02}{n % 60:02}> ~{('info', 'error')[n % 2]}~ job {n} done" for n in numbers]
@@ -81,7 +93,7 @@ def test_a_mended_log_needs_no_remedy_and_a_source_that_was_not_sampled_says_so(
 
     send(module_host.settings.facade.address, jobs(range(80)))
     listing = strict_page.request.get(url(module_host, "/v1/sources", q="@service=jobs")).json()
-    cells = strict_page.locator("tbody td")
+    cells = strict_page.locator("table").first.locator("tbody td")  # Another table may list what was declined.
     with another_facade(module_host, tmp_path, more=f"\n{listing['sources'][0]['remedy']['config']}") as address:
         send(address, jobs(range(80, 160)))
         strict_page.goto(f"http://{address}/sources?q=@service=jobs")
