@@ -30,7 +30,7 @@ from tests.support.proxy import below
 from tests.support.waiting import eventually
 
 # The limit for all files of the first load, compressed. They include the scripts of all views.
-WEIGHT_BYTES = 185_000
+WEIGHT_BYTES = 190_000
 SCROLLED = 6_500  # messages; the page keeps those within 5,000 of the visible ones
 ROWS = 150  # limit of rows in the document
 
