@@ -135,10 +135,15 @@ export function dayOf(time) {
   return known.day;
 }
 
+const momentFormats = {}; // by their optional parts; `toLocaleString` would make one for each cell of a table
+
 /** Date and time without seconds, such as "22 Dec, 06:45"; with the year and the seconds if they matter. */
 export function moment(time, seconds = new Date(time).getSeconds() > 0) {
-  const year = new Date(time).getFullYear() === new Date().getFullYear() ? undefined : "numeric";
-  return new Date(time).toLocaleString("en-GB", {
+  const date = new Date(time);
+  if (Number.isNaN(date.getTime())) return String(date); // A format would throw.
+  const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
+  const parts = `${year} ${Boolean(seconds)}`;
+  momentFormats[parts] ??= new Intl.DateTimeFormat("en-GB", {
     timeZone,
     year,
     day: "numeric",
@@ -147,6 +152,7 @@ export function moment(time, seconds = new Date(time).getSeconds() > 0) {
     minute: "2-digit",
     ...(seconds && { second: "2-digit" }),
   });
+  return momentFormats[parts].format(date);
 }
 
 /** A range in words; the day stands once if both ends have the same. */

@@ -5,7 +5,7 @@ import { sum } from "./change-detection.js";
 import { html } from "../elements.js";
 import { between, moment, number } from "../format.js";
 import { ReleaseMarks, releaseText } from "./releases.js";
-import { withUnit } from "./values-with-units.js";
+import { withUnit, withUnitInFull } from "./values-with-units.js";
 import { Value } from "../log/highlighted-text.js";
 
 const LEAST = 0.04; // of the height, for a bar that has a message: a single error has to be seen
@@ -112,7 +112,7 @@ function Tip({ series, changes, releases, unit, precision, time, end, place, isL
   const released = releases.filter((release) => isInStep(release.time));
   return html`<div class="tip" role="status" style=${{ left: `${100 * place}%`, transform: `translateX(${-100 * place}%)` }}>
     ${between({ from: time, to: end })}${shown.length ? " " : ": none"}
-    ${shown.slice(0, TIP_SERIES).map(({ name, kind, points }) => html`<div class=${kind}><b>${withUnit(points.get(time), unit, precision)}</b> <${Value} value=${name} /></div>`)}
+    ${shown.slice(0, TIP_SERIES).map(({ name, kind, points }) => html`<div class=${kind}><b>${withUnitInFull(points.get(time), unit, precision)}</b> <${Value} value=${name} /></div>`)}
     ${shown.length > TIP_SERIES && `and ${shown.length - TIP_SERIES} more`}
     ${released.slice(0, TIP_SERIES).map((release) => html`<p><b>release</b> <${Value} value=${`${releaseText(release)}, replaces ${release.previous}`} /></p>`)}
     ${released.length > TIP_SERIES && `and ${released.length - TIP_SERIES} more releases`}

@@ -76,6 +76,18 @@ export function withUnit(value, unit, precision) {
   return `${amount(scaled / symbolSize)} ${symbol}`;
 }
 
+/** The same, followed by all digits of a sum or a stored value if that hides some: "1.23 s (1,234.56 ms)". */
+export function withUnitInFull(value, unit, precision) {
+  const short = withUnit(value, unit, precision);
+  const { scale, size } = scaleOf(unit);
+  if (!scale || !["exact", "float"].includes(precision)) return short;
+  const digits = precise(value, precision);
+  const significant = (text) => text.replace(/\D/g, "").replace(/^0+|0+$/g, "");
+  if (significant(short) === significant(digits)) return short;
+  const [symbol] = Object.entries(SCALES[scale]).find(([, symbolSize]) => symbolSize === size);
+  return `${short} (${digits} ${symbol})`;
+}
+
 /** The response of /v1/table with all rows that a chart needs. */
 export async function allPoints(get, view, query, parameters) {
   const table = await get(tableUrl(view, `${query} | limit ${POINTS + 1}`, parameters));

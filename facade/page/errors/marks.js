@@ -28,6 +28,7 @@ function limitText({ by, value }) {
 const DECISIONS_PER_REQUEST = 20; // Each may search the log, so a request with many could take too long.
 const CHANGES_PER_REQUEST = 1000; // the server's limit
 const TITLE_CHARACTERS = 80;
+const UTC_TIME = /\d{4}-\d\d-\d\dT[\d:.]+Z/g;
 
 const titleOf = (row) => row.headline ?? row.title;
 
@@ -298,7 +299,8 @@ const Quoted = ({ row }) => html`“<bdi>${visible(titleOf(row).slice(0, TITLE_C
 function withSubject(failure) {
   const { row, body } = failure;
   const place = body && row.sources.length > 1 && html` in <bdi>${shortened(body.service ?? "no service")}</bdi>`;
-  return { ...failure, subject: html`<${Quoted} row=${row} />${place}`, mayBeDone: isUnknown(failure) };
+  const message = failure.message.replace(UTC_TIME, (time) => moment(time)); // as the page shows all other times
+  return { ...failure, message, subject: html`<${Quoted} row=${row} />${place}`, mayBeDone: isUnknown(failure) };
 }
 
 /**
@@ -307,20 +309,22 @@ function withSubject(failure) {
  */
 export function MarkOutcome({ marking: { outcome, undo, override, dismiss }, subject }) {
   const { verb, rows, marks = [], changes, notes = [], failed } = outcome;
-  const sentence = useRef(null);
-  useLayoutEffect(() => sentence.current?.focus({ preventScroll: true }), [outcome]);
-  if (outcome.isSaving) return html`<div class="mark-outcome"><p ref=${sentence} tabindex="-1">Saving …</p></div>`;
+  const box = useRef(null);
+  // A failure comes first, so that Tab leads from it to the button that overrides a conflict.
+  useLayoutEffect(() => box.current?.querySelector("[tabindex]").focus({ preventScroll: true }), [outcome]);
+  if (outcome.isSaving) return html`<div ref=${box} class="mark-outcome"><p tabindex="-1">Saving …</p></div>`;
   if (!verb) return null;
   function summary() {
     if (verb === "undone") return failed.length ? "The rest is undone." : "Undone.";
     const named = rows.length > 1 ? `${number(rows.length)} errors` : (subject ?? html`<${Quoted} row=${rows[0]} />`);
     // Each row has its own threshold for a surge.
-    const surge = rows.length > 1 && marks[0]?.surge_lines ? ", each until it surges" : surgeText(marks[0] ?? {});
-    return html`You ${verb} ${named}${marks.length > 0 && limitsOf(marks)}${surge}.`;
+    const surge = rows.length > 1 && marks[0]?.surge_lines ? ", each unless it surges" : surgeText(marks[0] ?? {});
+    const until = marks[0]?.until && ` until ${moment(marks[0].until, false)}`;
+    return html`You ${verb} ${named}${marks.length > 0 && limitsOf(marks)}${until}${surge}.`;
   }
-  return html`<div class="mark-outcome">
+  return html`<div ref=${box} class="mark-outcome">
     <${EditFailures} failures=${failed.map(withSubject)} verb=${verb} onOverride=${override} />
-    <p ref=${sentence} tabindex="-1">
+    <p tabindex="-1">
       <span>${rows.length > 0 && summary()} ${notes.map((note) => `${visible(note)} `)}</span>
       ${changes.length > 0 && html`<button type="button" onClick=${undo}>Undo</button> `}
       <button type="button" aria-label="Dismiss" title="Dismiss" onClick=${dismiss}>×</button>

@@ -20,20 +20,29 @@ async function explain({ etags }) {
   return current.map(({ author, text }) => `${author ?? "somebody"} has written “${text}” meanwhile`).join("; ");
 }
 
+/** Name one of the copies of a note, such as "The note for shop". */
+function subjectOf({ topic, service }, copies) {
+  const place = copies.some((copy) => copy.topic !== topic) ? ` in the topic ${topic}` : "";
+  return `The note for ${visible(service ?? "lines without a service")}${place}`;
+}
+
 /**
  * Call `send` for each copy of a note, and then throw the failures together. So one conflict does not hide the next,
- * and the user decides only once. Each failure has its `copy`.
+ * and the user decides only once. Each failure has its `copy`, and names it if another copy has been changed.
  */
 async function forEachCopy(copies, send) {
   const failures = [];
   for (const copy of copies) {
+    const outage = failures.find(({ mayBeDone }) => mayBeDone); // Each further request would wait as long again.
     try {
+      if (outage) throw new Error(outage.message);
       await send(copy);
     } catch (failure) {
       failures.push(Object.assign(failure, { copy }));
-      if (failure.mayBeDone) break; // Each further request would wait as long again.
     }
   }
+  const isPartlyDone = failures.length < copies.length;
+  for (const failure of isPartlyDone ? failures : []) failure.subject = subjectOf(failure.copy, copies);
   if (failures.length) throw new AggregateError(failures);
 }
 

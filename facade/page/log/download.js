@@ -147,7 +147,7 @@ function saveFile(name, kind, blob) {
 /** `order` is a table's order, or null. `runTyped` runs a search that is only typed, and returns true if it did. */
 export function Downloads({ counts, order, runTyped = () => false }) {
   const [status, setStatus] = useState("");
-  const [running, setRunning] = useState(null); // the AbortController of the current download
+  const [running, setRunning] = useState(null); // the `kind` and the `controller` of the current download
   const waiting = useRef(""); // the kind of a download that waits for the typed search
   useLayoutEffect(() => setStatus(""), [counts]); // it was about another search
   useLayoutEffect(() => {
@@ -176,7 +176,7 @@ export function Downloads({ counts, order, runTyped = () => false }) {
   }
   async function save(kind) {
     const controller = new AbortController();
-    setRunning(controller);
+    setRunning({ kind, controller });
     setStatus("Reading …");
     try {
       if (counts.view.outline.table) await downloadRows(counts, order, kind, controller.signal, setStatus);
@@ -186,15 +186,13 @@ export function Downloads({ counts, order, runTyped = () => false }) {
     }
     setRunning(null);
   }
+  // The pressed button becomes Cancel and has the same key, so that it keeps the keyboard's focus.
+  const button = (kind) =>
+    running
+      ? html`<button key=${kind} type="button" onClick=${() => running.controller.abort()}>Cancel</button>`
+      : html`<button key=${kind} type="button" aria-label=${`Download ${kind.toUpperCase()}`} onClick=${() => begin(kind)}>↓ ${kind.toUpperCase()}</button>`;
   return html`<div class="downloads" role="group" aria-label="Download the results">
     <span role="status">${status}</span>
-    ${
-      running
-        ? html`<button type="button" onClick=${() => running.abort()}>Cancel</button>`
-        : ["ndjson", "csv"].map(
-            (kind) =>
-              html`<button key=${kind} type="button" aria-label=${`Download ${kind.toUpperCase()}`} onClick=${() => begin(kind)}>↓ ${kind.toUpperCase()}</button>`,
-          )
-    }
+    ${(running ? [running.kind] : ["ndjson", "csv"]).map(button)}
   </div>`;
 }

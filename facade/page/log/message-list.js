@@ -113,6 +113,7 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
 
   const extracted = feed.view.outline?.fields;
   const scrolled = box.current?.scrollTop; // A list that becomes shorter may lose this position.
+  const focused = box.current?.querySelector(".what:focus-visible");
 
   const measure = () => {
     const row = parseFloat(getComputedStyle(box.current).getPropertyValue("--row"));
@@ -125,6 +126,12 @@ export function List({ feed, hint, top = {}, columns = NO_COLUMNS, isCovered, ac
     return () => resized.disconnect();
   }, []);
   useLayoutEffect(() => {
+    // A line leaves the document when it is scrolled far away, as by Page Down. The keyboard then stays in the list.
+    const successor = focused && !focused.isConnected && pages.between(first, end).find((row) => row?.time);
+    if (successor && !focus.current) {
+      box.current.querySelector(`[data-id="${successor.id}"]`).focus({ preventScroll: true });
+      setCurrent(successor.id);
+    }
     const line = focus.current && box.current.querySelector(`[data-id="${current}"]`);
     if (line) {
       focus.current = false;

@@ -1,4 +1,5 @@
 // Shows the result of a table query: a sortable table, or large numbers if all messages are one group.
+import { useMemo, useRef } from "preact/hooks";
 import { html } from "../elements.js";
 import { moment, number, precise, unrounded, visible } from "../format.js";
 import { useAnswer } from "../log/refresh.js";
@@ -37,6 +38,23 @@ export function Numbers({ columns, values }) {
 }
 
 function Grid({ table, rows, order, onOrder, onChoose }) {
+  const latest = useRef(null);
+  latest.current = { onOrder, onChoose };
+  // The page is drawn again for each answer and each new message, but a thousand rows take long, and rarely change.
+  return useMemo(
+    () =>
+      gridOf({
+        table,
+        rows,
+        order,
+        onOrder: (next) => latest.current.onOrder(next),
+        onChoose: onChoose && ((term) => latest.current.onChoose(term)),
+      }),
+    [table, rows.length, order?.column, order?.isDescending],
+  );
+}
+
+function gridOf({ table, rows, order, onOrder, onChoose }) {
   const columns = table.outline.columns.map((column, at) => {
     const numbers = rows.map((row) => row[at]).filter((value) => typeof value === "number");
     return { ...column, isMeasure: numbers.length > 0 && !column.is_dimension, highest: Math.max(...numbers, 0) };

@@ -376,6 +376,20 @@ def test_everything_can_be_done_by_keyboard(strict_page, host):
     expect(strict_page.get_by_role("searchbox")).not_to_be_focused()
 
 
+def test_the_focus_survives_a_download_and_scrolling(strict_page, host):
+    post(host, *({"msg": f"focused {number}"} for number in range(90)))
+    strict_page.goto(url(host, q="focused"))
+    line_of(strict_page, "focused 89").focus()
+    strict_page.keyboard.press("End")
+    expect(line_of(strict_page, "focused 0")).to_be_visible()
+    expect(strict_page.locator(".list .what:focus")).to_have_count(1)
+
+    button = strict_page.get_by_role("button", name="Download CSV")
+    with strict_page.expect_download():
+        button.press("Enter")
+    expect(button).to_be_focused()
+
+
 @pytest.mark.parametrize("widths", [[390], [1_000, 1_280]], ids=["phone", "wider"])
 def test_every_view_is_accessible_and_fits(page, host, widths):
     """With levels, an open line, a range, keys, an id, and an error."""

@@ -1,5 +1,6 @@
 """Ada and Bob are signed in at two hosts of one cluster. Neither overwrites an edit of the other without being told."""
 
+import re
 import secrets
 from contextlib import contextmanager
 
@@ -187,12 +188,15 @@ def test_a_mark(ada, bob, error):
     for person in (ada, bob):
         person.open(error)
         expect(person.button("Resolve")).to_be_visible()
-    bob.click("Ignore", "permanently")
+    bob.click("Ignore", "for a week")
+    expect(bob.page.locator(".mark-outcome")).to_contain_text("You ignored this error until")
     expect(bob.button("Reopen")).to_be_visible()
 
     ada.click("Resolve")
-    expect(ada.conflict).to_contain_text("token bob ignored it")
-    ada.click(OVERRIDE)
+    expect(ada.conflict).to_contain_text(re.compile(r"token bob ignored it at \d+ \w+, \d\d:\d\d"))
+    ada.page.keyboard.press("Tab")
+    expect(ada.button(OVERRIDE)).to_be_focused()
+    ada.page.keyboard.press("Enter")
     expect(ada.page.locator(".error-state")).to_have_text("Resolved")
 
     bob.click("Reopen")
@@ -228,6 +232,20 @@ def test_a_note(ada, bob, error):
     expect(ada.conflict).to_contain_text("the note has been deleted")
     ada.click("Save it anew")
     ada.expect_note("still mine")
+
+
+def test_a_note_that_is_partly_saved_names_the_service_that_lacks_it(ada, bob, error):
+    ada.open(error)
+    ada.click("Add a note")
+    bob.open(f"{error}&service=mail")
+    bob.click("Add a note")
+    bob.write_note("mine, Bob")
+    bob.expect_note("mine, Bob")
+
+    ada.write_note("mine, Ada")
+    expect(ada.conflict).to_contain_text("The note for mail was not saved: token bob")
+    ada.click(OVERRIDE)
+    ada.expect_note("mine, Ada")
 
 
 def test_an_alert_is_made_of_the_query_that_is_only_typed(ada):

@@ -7,7 +7,13 @@ import { changeOf, changeText, notable } from "../../../../facade/page/chart/cha
 import { NOON } from "./clock.js";
 import { hasNumbers, valuesIn } from "../../../../facade/page/chart/number-extraction.js";
 import { plainOutline } from "../../../../facade/page/search/query-outline.js";
-import { parseMeasure, unitInName, unitOf, withUnit } from "../../../../facade/page/chart/values-with-units.js";
+import {
+  parseMeasure,
+  unitInName,
+  unitOf,
+  withUnit,
+  withUnitInFull,
+} from "../../../../facade/page/chart/values-with-units.js";
 import { select, shown } from "./rendering.js";
 import { kindAt, loadSeries } from "../../../../facade/page/chart/series.js";
 import { requestOf, sequence, serve, timeAt, viewOf } from "./server.js";
@@ -79,6 +85,9 @@ test("a quantity has the largest symbol that fits it", () => {
   assert.equal(withUnit(1000, "bytes"), "1 kB");
   assert.equal(withUnit(-120, "seconds"), "-2 min");
   assert.equal(withUnit(5, "constructor"), "5");
+  assert.equal(withUnitInFull(1234.56, "milliseconds", "exact"), "1.23 s (1,234.56 ms)");
+  assert.equal(withUnitInFull(1500, "milliseconds", "exact"), "1.5 s");
+  assert.equal(withUnitInFull(1234.56, "milliseconds", "rounded"), "1.23 s");
 });
 
 test("a jump and a drift are reported with their start and size", () => {
