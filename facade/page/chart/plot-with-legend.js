@@ -1,5 +1,5 @@
 // A plot with the legend of its series, for the chart above the messages and for tiles.
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Plot } from "./plot.js";
 import { changeText, SERIES } from "./change-detection.js";
 import { html } from "../elements.js";
@@ -65,14 +65,24 @@ export function Graph({ counts, table, fields = [], changes, display, go, onRang
     : LEVELS.map((name) => ({ name, kind: name, points: new Map(bars.map((bar) => [bar.time, bar[name]])) }));
   const failures = useFailures(counts, split || table ? [] : bars, fields);
   const { releases, notes: releaseNotes = [] } = useReleases(counts);
+  const box = useRef(null);
+  const zoomed = useRef(null); // the plot in which the keyboard has chosen a range
+  useLayoutEffect(() => {
+    // There is no plot while the new range is counted, so the next one has to take the focus back.
+    const plot = zoomed.current?.isConnected === false && box.current.querySelector(".plot[tabindex]");
+    if (!plot) return;
+    zoomed.current = null;
+    if (document.activeElement === document.body) plot.focus();
+  });
   function narrow({ from, to }) {
+    zoomed.current = box.current.querySelector(".plot:focus-visible");
     const { view } = counts; // the outer bars may be partial
     onRange({ from: from < view.from ? view.from : from, to: view.to && to > view.to ? view.to : to });
   }
   const problem = counts.error
     ? html`${counts.error} <button type="button" onClick=${() => counts.start()}>Count again</button>`
     : split?.error;
-  return html`<div class="graph ${split || table ? "split" : ""}">
+  return html`<div ref=${box} class="graph ${split || table ? "split" : ""}">
     ${
       problem || !bars.length
         ? html`<div class="bars"><div class="plot">${problem && html`<p class="wrong" role="alert">${problem}</p>`}</div><div class="ticks"></div></div>`

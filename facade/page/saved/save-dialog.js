@@ -84,6 +84,11 @@ function SavedSearches() {
   const editing = useEditing();
   const [{ confirmation, override, listError = error?.message }, setResult] = useState({});
   const [filter, setFilter] = useState("");
+  const box = useRef(null);
+  useLayoutEffect(() => {
+    // The button that has removed a search is gone with it.
+    if (confirmation && document.activeElement === document.body) box.current.querySelector("input").focus();
+  });
   /** Make a change, and read the list again. `result` has its `confirmation`, and how to `override` a conflict. */
   function change(verb, request, result = {}) {
     editing.attempt(verb, async () => {
@@ -97,7 +102,7 @@ function SavedSearches() {
     });
   }
   const shown = searches.filter(({ name, query }) => `${name} ${query}`.toLowerCase().includes(filter.toLowerCase()));
-  return html`<div class="saved">
+  return html`<div ref=${box} class="saved">
     <${SaveForm} searches=${searches} change=${change} onInput=${editing.dismiss} />
     <p role="status">${confirmation}</p>
     <${EditFailures} ...${editing} onOverride=${override && (([{ etags }]) => override(etags))} />

@@ -376,7 +376,7 @@ def test_everything_can_be_done_by_keyboard(strict_page, host):
     expect(strict_page.get_by_role("searchbox")).not_to_be_focused()
 
 
-def test_the_focus_survives_a_download_and_scrolling(strict_page, host):
+def test_the_focus_survives_scrolling_a_download_and_a_zoom(strict_page, host):
     post(host, *({"msg": f"focused {number}"} for number in range(90)))
     strict_page.goto(url(host, q="focused"))
     line_of(strict_page, "focused 89").focus()
@@ -388,6 +388,13 @@ def test_the_focus_survives_a_download_and_scrolling(strict_page, host):
     with strict_page.expect_download():
         button.press("Enter")
     expect(button).to_be_focused()
+
+    plot = strict_page.locator(".plot[tabindex]")
+    for key in ("Home", "Enter"):
+        plot.press(key)
+    expect(strict_page).to_have_url(re.compile("from="))
+    expect(strict_page.locator("figure.bars")).to_have_attribute("aria-busy", "false")
+    expect(plot).to_be_focused()
 
 
 @pytest.mark.parametrize("widths", [[390], [1_000, 1_280]], ids=["phone", "wider"])

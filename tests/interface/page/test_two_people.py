@@ -183,6 +183,10 @@ def test_a_saved_search(ada, bob):
     bob.save_search("slow")
     expect(bob.conflict).to_contain_text("“ms>200”")
 
+    ada.client.save_search("slow", "ms>600")
+    bob.click("Remove slow", "Remove their version")
+    expect(bob.page.get_by_role("textbox", name="Name")).to_be_focused()
+
 
 def test_a_mark(ada, bob, error):
     for person in (ada, bob):
