@@ -258,6 +258,7 @@ def comparable(status, headers, body):
     text = re.sub(r'"time":"[^"]*"(?=,"until")', "when it was marked", text)
     text = re.sub(r'("author":"[^"]*"),"time":"[^"]*"', r"\1", text)  # when a note was written
     text = re.sub(r'"etag":"\w+"|(?<=[0-9a-f]{16})-[0-9a-f]{8}\b', "", text)  # of a mark, and of its change
+    text = re.sub(r'"etags": ?\["[0-9a-f]{8}"\]', "one etag", text)  # of a conflict; it depends on the time of writing
     text = re.sub(r"(removed|ignored) it at [\w:.-]+", r"\1 it", text)
     text = re.sub(r'"(changed|dateCreated|request_id|traceparent)": ?"[^"]*"|"took":\d+,(?="items")', "", text)
     return re.sub(f'({UUID})(","time":"[^"]*)?', lambda found: found[0] if found[1] in known else "new id", text)
