@@ -12,7 +12,7 @@ from common.protocol.log_message import Message, fields_of
 LONGEST_ENTRY_BYTES = 1_000_000  # limit on the text of all parts of an entry, unless the collector has sent it
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the entry is in a later request
 ENTRY = "threefold.entry"  # a hash that all parts of an entry share; older parts lack it
-MOVED = "threefold.moved"  # in the last part: tells the fields that have moved into the text from each other
+MOVED = "threefold.moved"  # in the last part: says where each field that was moved into the text begins
 LATER_PART = "^(?:[2-9]|[1-9][0-9]+)/"  # matches the value of PART in all parts but the first; also valid for RE2
 ANY_PART = "^([1-9][0-9]{0,9})/"  # matches it in every part, and captures the number
 

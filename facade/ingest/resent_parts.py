@@ -39,7 +39,7 @@ class WaitingParts:
     """Holds back the items of a stream while a long entry in it is unfinished, so that its parts are sent together."""
 
     def __init__(self) -> None:
-        self.items: list[Item] = []
+        self._items: list[Item] = []
         self._parts: list[EntryPart] = []
         self._characters = 0
 
@@ -49,14 +49,14 @@ class WaitingParts:
             if isinstance(item, LogRecord):
                 self._characters += len(item.text)
                 if PART in item.fields and number_of(item.fields):
-                    self._parts.append(EntryPart.of_record(len(self.items), item.fields))
-            self.items.append(item)
+                    self._parts.append(EntryPart.of_record(len(self._items), item.fields))
+            self._items.append(item)
 
         open_rows = [part.row for entry in entries_among(self._parts) if may_continue(entry) for part in entry]
-        waits = len(self.items) - 1 in open_rows if after == "pause" else bool(open_rows)
-        if waits and after != "end" and len(self.items) < HELD_RECORDS and self._characters < WAITING_CHARACTERS:
+        waits = len(self._items) - 1 in open_rows if after == "pause" else bool(open_rows)
+        if waits and after != "end" and len(self._items) < HELD_RECORDS and self._characters < WAITING_CHARACTERS:
             return []
-        released, self.items, self._parts, self._characters = self.items, [], [], 0
+        released, self._items, self._parts, self._characters = self._items, [], [], 0
         return released
 
 

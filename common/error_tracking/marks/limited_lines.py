@@ -120,7 +120,7 @@ class _Surroundings(NamedTuple):
 
 
 def _surroundings(request: Tabulate, first_ms: int, last_ms: int) -> Iterator[_Surroundings]:
-    """Yield requests for what lies between two times, but outside the range or the search of `request`."""
+    """Yield requests for the messages between two times that the range or the search of `request` excludes."""
     after, before = id_bounds(first_ms, last_ms)
     everything = replace(request, after=after, before=before, search=NO_SEARCH)
     staged = staged_of(request.search)
@@ -285,7 +285,7 @@ def _following_like(model: Occurrences, lines: Occurrences) -> Occurrences:
 def _paired(
     matches: Sequence[FailureReport], others: Sequence[FailureReport], marks: LimitedMarks, request: Tabulate
 ) -> Reads[list[Occurrences]]:
-    """Return the rows of `matches` with what their pairing tells."""
+    """Return the rows of `matches` with their `partner_values`, `failures` and `partner_term` filled in."""
     others_by_error = _by_error(others)
     result: list[Occurrences] = []
     for error, reports in _by_error(matches).items():

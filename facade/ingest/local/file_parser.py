@@ -72,7 +72,7 @@ class FileParser:
         self._formats = cache(formats)
         self._header_format: CompiledFormat | None = None  # see LineReader
         self._waiting = WaitingParts()
-        self._originals: list[LogRecord | None] = []  # for each waiting record that took the time in its line
+        self._originals: list[LogRecord | None] = []  # for each waiting item: its unparsed copy, if one was kept
         self.counts = LineCounts()
 
     @property

@@ -147,7 +147,7 @@ export class Counts {
     }
   }
 
-  /** Leave a message that has arrived to the server, which counts again from a time on. */
+  /** Note that a new message is not counted yet, and have the server count again from `time` on. */
   countLater(time) {
     this.uncounted += 1;
     this.recount(time);

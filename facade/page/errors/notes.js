@@ -28,7 +28,7 @@ function subjectOf({ topic, service }, copies) {
 
 /**
  * Call `send` for each copy of a note, and then throw the failures together. So one conflict does not hide the next,
- * and the user decides only once. Each failure has its `copy`, and names it if another copy has been changed.
+ * and the user decides only once. Each failure has its `copy`. After a partial success, it also has a `subject`.
  */
 async function forEachCopy(copies, send) {
   const failures = [];

@@ -111,7 +111,7 @@ class _FirstParts:
 
 
 class _EntryBatch(MessageBatch):
-    """Has a row for each list of parts. A search reads all their texts, but the kind is that of the first alone."""
+    """Has a row for each list of parts. A search reads all their texts, but only the first part decides the kind."""
 
     def __init__(self, entries: Sequence[Sequence[Message]]) -> None:
         rows = []

@@ -73,7 +73,7 @@ class Reducer(ABC, Generic[RequestT]):
 
     @cached_property
     def words_for_kinds(self) -> Condition | None:
-        """If it counts by kind, selects the later parts that can make their entries match."""
+        """The condition for the later parts that can make their entries match; None unless it counts by kind."""
         return counting_entries.words_for_kinds(self.request.search, later_parts.groups_of(self.request))
 
     @abstractmethod
